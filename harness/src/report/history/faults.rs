@@ -2,7 +2,7 @@
 //! campaign's schedule, so that `cartwheel check` gives the same ones. The checker pairs the
 //! events, and this module describes the faults.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, iter, sync::OnceLock};
 
 use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_checker::{
@@ -34,8 +34,8 @@ const NOUNS: [(&str, &str); 12] = [
 pub(crate) struct Faults {
     all: Vec<Fault>,
     pairing: Pairing,
-    /// For each fault before the first active one, when it and all earlier ones had ended.
-    all_ended_ns: Vec<i64>,
+    /// Level `k` has the latest end of each block of 2^k faults. It is built at the first query.
+    ends_ns: OnceLock<Vec<Vec<i64>>>,
     /// The previous event, unless it was a repetition.
     previous: Option<(String, Value)>,
 }
@@ -65,6 +65,7 @@ impl Faults {
         if !is_fault_event(f) {
             return;
         }
+        self.ends_ns.take();
         // Jepsen's first record names no nodes yet.
         let is_repeated = self.previous.take().is_some_and(|(previous, first)| {
             previous == *f && (first == *value || matches!(first, Value::Nil | Value::Keyword(_)))
@@ -78,11 +79,6 @@ impl Faults {
             for number in self.pairing.end(&event) {
                 self.all[number].to_ns = Some(*time);
             }
-            while let Some(ended_ns) = self.all.get(self.all_ended_ns.len()).and_then(|it| it.to_ns)
-            {
-                let earlier_ns = self.all_ended_ns.last().copied().unwrap_or(ended_ns);
-                self.all_ended_ns.push(ended_ns.max(earlier_ns));
-            }
         }
     }
 
@@ -92,10 +88,28 @@ impl Faults {
 
     /// The faults that were active at any time in this span.
     pub(crate) fn between(&self, from_ns: i64, to_ns: i64) -> impl Iterator<Item = &Fault> {
-        let over = self.all_ended_ns.partition_point(|ended_ns| *ended_ns < from_ns);
-        let rest = self.all[over..].iter();
-        let begun = rest.take_while(move |fault| (0..=to_ns).contains(&fault.from_ns));
-        begun.filter(move |fault| fault.to_ns.is_none_or(|end| from_ns <= end))
+        let first = self.next_unended(0, from_ns);
+        let unended = iter::successors(first, move |at| self.next_unended(at + 1, from_ns));
+        unended.map(|at| &self.all[at]).take_while(move |it| (0..=to_ns).contains(&it.from_ns))
+    }
+
+    /// Returns the first fault from position `at` on that had not ended before `time_ns`. It skips
+    /// whole blocks, so that one long fault does not make every query scan all later ones.
+    fn next_unended(&self, mut at: usize, time_ns: i64) -> Option<usize> {
+        let levels = self.ends_ns.get_or_init(|| {
+            let ends = self.all.iter().map(|fault| fault.to_ns.unwrap_or(i64::MAX)).collect();
+            let halve = |level: &Vec<i64>| {
+                let pairs = level.chunks(2).map(|pair| pair[0].max(pair[pair.len() - 1]));
+                (level.len() > 1).then(|| pairs.collect())
+            };
+            iter::successors(Some(ends), halve).collect()
+        });
+        while at < self.all.len() {
+            let is_over = |k: &usize| at.is_multiple_of(1 << k) && levels[*k][at >> k] < time_ns;
+            let Some(k) = (0..levels.len()).take_while(is_over).last() else { return Some(at) };
+            at += 1 << k;
+        }
+        None
     }
 
     /// The number of faults of each kind.
@@ -178,5 +192,26 @@ fn count_nodes(value: &Value, counts: &mut BTreeMap<NodeNumber, usize>) {
         }
     } else {
         value.elements().into_iter().flatten().for_each(|element| count_nodes(element, counts));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_finds_the_same_faults_as_a_scan() {
+        let fault = |number: i64| Fault {
+            to_ns: (number != 3).then_some(10 * number + number % 7 * 9),
+            ..Fault::new("kill".to_owned(), Value::Nil, 10 * number)
+        };
+        let faults = Faults { all: (0..37).map(fault).collect(), ..Faults::default() };
+        for from_ns in 0..450 {
+            let to_ns = from_ns + 15;
+            let is_active =
+                |it: &&Fault| it.from_ns <= to_ns && it.to_ns.is_none_or(|end| from_ns <= end);
+            let scanned = faults.all.iter().filter(is_active).map(|it| it.from_ns);
+            assert!(faults.between(from_ns, to_ns).map(|it| it.from_ns).eq(scanned), "{from_ns}");
+        }
     }
 }
