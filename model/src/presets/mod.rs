@@ -222,7 +222,8 @@ impl Preset {
 
     /// The comment lines at the top of its file.
     pub(crate) fn introduction(&self) -> impl Iterator<Item = &str> {
-        self.text.lines().map_while(|line| line.trim_start().strip_prefix('#')).map(str::trim)
+        let lines = self.text.trim_start().lines();
+        lines.map_while(|line| line.trim_start().strip_prefix('#')).map(str::trim)
     }
 
     /// Returns the properties that the preset checks.
