@@ -22,6 +22,10 @@ pub(super) struct SetWorkload {
     added: Vec<Discriminant<Value>>,
     /// The first element of each type that a read returned, with the index of its event.
     returned: Vec<(Value, u64)>,
+    /// The index of the first successful read that returned nil.
+    nil_read: Option<u64>,
+    /// Whether a successful read returned anything else.
+    has_result: bool,
 }
 
 impl SetWorkload {
@@ -50,6 +54,15 @@ impl SetWorkload {
 
     /// Ends the history. Fails if reads and additions do not mean the same by an element.
     pub(super) fn finish(&self) -> Result<(), String> {
+        // Nil may stand for an empty set, but a completion may also just repeat its invocation.
+        if let Some(index) = self.nil_read
+            && !self.has_result
+            && !self.added.is_empty()
+        {
+            let reason = "every read returned nil; record its elements in `value`, or [] if none";
+            return Err(at_event(index, reason));
+        }
+
         let is_foreign = |it: &Value| *it != Value::Nil && !self.added.contains(&discriminant(it));
         let Some((element, index)) = self.returned.iter().find(|(it, _)| is_foreign(it)) else {
             return Ok(());
@@ -91,6 +104,11 @@ impl SetWorkload {
     }
 
     fn read(&mut self, event: &Event) {
+        if event.value == Value::Nil {
+            self.nil_read.get_or_insert(event.index);
+        } else {
+            self.has_result = true;
+        }
         for element in event.value.elements().into_iter().flatten() {
             if self.returned.iter().all(|(known, _)| discriminant(known) != discriminant(element)) {
                 self.returned.push((element.clone(), event.index));

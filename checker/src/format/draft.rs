@@ -187,6 +187,10 @@ impl<'a> Draft<'a> {
             {
                 Err(format!("process is {name:?}, but a client's process must be a number"))
             }
+            // The verdict would omit what the harness has recorded.
+            Process::Named(name) if name != "harness" && name.eq_ignore_ascii_case("harness") => {
+                Err(format!("the process {name:?} must be spelt \"harness\""))
+            }
             Process::Client(_) | Process::Named(_) => Ok(Subject { process, event_type, f }),
         }
     }
@@ -215,10 +219,11 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Fails if `key` is another spelling of one of the [`KEYS`]. Ignoring it could change a verdict.
+/// Fails if `key` is another spelling of a field that is read. Ignoring it could change a verdict.
 fn reject_misspelling(key: &str) -> Result<(), String> {
     let name = if key.eq_ignore_ascii_case("strict?") { "strict" } else { key };
-    match KEYS.iter().find(|known| known.eq_ignore_ascii_case(name)) {
+    let mut known = KEYS.iter().chain(&["key", version::FIELD]);
+    match known.find(|known| **known != key && known.eq_ignore_ascii_case(name)) {
         Some(known) => Err(format!("the field `{key}` must be spelt `{known}`")),
         None => Ok(()),
     }

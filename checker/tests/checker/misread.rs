@@ -1,9 +1,9 @@
 //! A history that a checker has not understood is neither valid nor invalid.
 
 use cartwheel_checker::{
-    Event,
+    Event, EventType, Value,
     Verdict::{self, Invalid, Unknown, Valid},
-    cart, set, set_full,
+    cart, cas_register, set, set_full,
 };
 
 use crate::formats::read;
@@ -49,6 +49,7 @@ fn set_checkers_name_what_they_do_not_understand() {
         (vec![add, same(":f :add :value nil"), read], "the value of an add is nil"),
         (vec![add, (":f :add :value 2", ":f :add :value true"), read], "completed add true"),
         (vec![add, (":f :read", ":f :add :value 2"), read], "had not begun an add"),
+        (vec![add, same(":f :read :value nil")], "every read returned nil"),
         (vec![add, (":f :read", r#":f :read :value ["1"]"#)], "no added element has that type"),
         (vec![same(":f :add :value [0 1]"), (":f :read", ":f :read :value [0 [1]]")], "own file"),
     ];
@@ -81,6 +82,11 @@ fn missing_or_misspelt_field_is_refused() {
         (same(":f :write :val 1"), "line 1: the event has no field `value`"),
         ((":f :read", ":f :read :result 1"), "line 2: the event has no field `value`"),
         (same(":f :read :Strict true"), "line 1: the field `Strict` must be spelt `strict`"),
+        (same(":f :read :Key 1"), "line 1: the field `Key` must be spelt `key`"),
+        (
+            same(":f :read :History-Version 2"),
+            "line 1: the field `History-Version` must be spelt `history-version`",
+        ),
         (same(":f :read :strict? true"), "line 1: the field `strict?` must be spelt `strict`"),
         (
             (":f :read", r#":f :read :value nil :session "s" :shown {:lines []}"#),
@@ -125,4 +131,41 @@ fn nodes_and_digests_may_be_numbers() {
         cart::check(&history(&[same(&add), same(&first), same(&second)]).expect("a history")).valid
     };
     assert_eq!([7, 8].map(verdict), [Valid, Invalid]);
+}
+
+#[test]
+fn register_values_and_keys_of_another_type_are_no_anomaly() {
+    let verdict = |read: (&str, &str)| {
+        let operations = [same(":f :write :value [2 1]"), read];
+        cas_register::check(&history(&operations).expect("a history")).valid
+    };
+    let invocation = ":f :read :value [2 nil]";
+    assert_eq!(verdict((invocation, ":f :read :value [2 1]")), Valid);
+    assert_eq!(verdict((invocation, ":f :read :value [2 3]")), Invalid);
+    assert_eq!(verdict((invocation, r#":f :read :value [2 "1"]"#)), Unknown);
+
+    let operations = [
+        same(":f :write :value [1 1]"),
+        (":f :read :value [1 nil]", ":f :read :value [1 1]"),
+        same(":f :write :value [2 1]"),
+        same(r#":f :read :value ["2" nil]"#),
+    ];
+    assert_eq!(cas_register::check(&history(&operations).expect("a history")).valid, Unknown);
+}
+
+#[test]
+fn failed_condition_is_recognized_in_any_spelling() {
+    for error in ["condition-failed", "CONDITION_FAILED", "ConditionFailed"] {
+        let mut events = history(&[same(":f :write :value 1"), same(":f :cas :value [1 2]")]);
+        let events = events.as_mut().expect("a history");
+        events[3].event_type = EventType::Fail;
+        events[3].error = Some(Value::Text(error.to_owned()));
+        assert_eq!(cas_register::check(events).valid, Invalid, "{error}");
+    }
+}
+
+#[test]
+fn harness_in_another_case_is_refused() {
+    let error = read("h.edn", b"{:process :Harness :type :info :f :end}").expect_err("misspelt");
+    assert!(error.contains(r#"must be spelt "harness""#), "{error}");
 }

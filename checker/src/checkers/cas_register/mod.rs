@@ -23,7 +23,10 @@ use std::borrow::Borrow;
 pub use operations::{Moment, Operation, Outcome};
 pub use results::{Results, Violation};
 
-use self::{operations::Counts, results::Findings};
+use self::{
+    operations::{Counts, Types},
+    results::Findings,
+};
 pub use crate::history::cas_register::{CONDITION_FAILED, Request};
 use crate::{
     format::{HistoryFile, ReadError},
@@ -88,13 +91,17 @@ fn check_stream<E: Borrow<Event>, I: Iterator<Item = Result<E, ReadError>>>(
 ) -> Result<Results, String> {
     let events = || events().map_err(|error| error.to_string());
     let counts = Counts::of(events()?);
+    counts.check_keys()?;
     let mut findings = Findings::new(initial);
+    let mut types = Types::default();
     // The file of a running campaign has grown in the meantime.
     let counted = events()?.take(counts.events);
     operations::by_key(counted, counts.by_key, |key, mut operations| {
         operations.retain(&is_checked);
+        operations.iter().for_each(|operation| types.observe(operation));
         findings.check(key, &operations);
     })?;
+    types.check(initial)?;
     let results = findings.into_results();
     match counts.error {
         None => Ok(results),

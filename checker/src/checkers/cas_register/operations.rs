@@ -1,6 +1,11 @@
 //! Operations: invocations paired with their completions, and grouped by key.
 
-use std::{borrow::Borrow, collections::BTreeMap, fmt};
+use std::{
+    borrow::Borrow,
+    collections::BTreeMap,
+    fmt,
+    mem::{Discriminant, discriminant},
+};
 
 use serde::{Serialize, Serializer};
 
@@ -33,6 +38,64 @@ impl Counts {
             }
         }
         counts
+    }
+
+    /// Fails if a key occurs both as a number and as a string, which would be two registers.
+    pub(super) fn check_keys(&self) -> Result<(), String> {
+        for key in self.by_key.keys().filter(|key| matches!(key, Value::Int(_))) {
+            let text = Value::Text(key.to_string());
+            if self.by_key.contains_key(&text) {
+                return Err(format!("the keys {key} and {text} differ only in their type"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The types of a history's values. A client that writes `1` and reads `"1"` shows no anomaly.
+#[derive(Debug, Default)]
+pub(super) struct Types {
+    written: Vec<Discriminant<Value>>,
+    /// The first value of each type that a read returned.
+    read: Vec<Value>,
+    /// Whether a `cas` has succeeded, which shows that the store compares values as they were sent.
+    has_swapped: bool,
+}
+
+impl Types {
+    /// Takes the next operation.
+    pub(super) fn observe(&mut self, operation: &Operation) {
+        if let Some(kind) = operation.request.written().map(discriminant)
+            && !self.written.contains(&kind)
+        {
+            self.written.push(kind);
+        }
+        self.has_swapped |=
+            operation.outcome == Outcome::Ok && matches!(operation.request, Request::Cas { .. });
+        if let (Request::Read(value), Outcome::Ok) = (&operation.request, operation.outcome)
+            && self.read.iter().all(|known| discriminant(known) != discriminant(value))
+        {
+            self.read.push(value.clone());
+        }
+    }
+
+    /// Fails if a read returned a type that neither a write nor `initial` has, unless some
+    /// operation has observed a written type.
+    pub(super) fn check(&self, initial: &Value) -> Result<(), String> {
+        if self.has_swapped || self.read.iter().any(|it| self.written.contains(&discriminant(it))) {
+            return Ok(());
+        }
+        let is_foreign = |value: &&Value| {
+            let kind = discriminant(*value);
+            **value != Value::Nil && kind != discriminant(initial) && !self.written.contains(&kind)
+        };
+        match self.read.iter().find(is_foreign) {
+            Some(value) if !self.written.is_empty() => Err(format!(
+                "a read returned {value}, but no written value has that type; record values alike \
+                 in both, or give the initial value with --initial"
+            )),
+            Some(_) | None => Ok(()),
+        }
     }
 }
 
@@ -156,7 +219,7 @@ impl Operation {
             return Err(format!("it differs from the invocation of process {}", self.process));
         }
         let is_condition = matches!(self.request, Request::Cas { .. })
-            && event.error.as_ref().and_then(Value::name) == Some(CONDITION_FAILED);
+            && event.error.as_ref().and_then(Value::name).is_some_and(is_condition_failed);
         self.outcome = match event.event_type {
             EventType::Ok => Outcome::Ok,
             EventType::Fail if is_condition => Outcome::ConditionFailed,
@@ -182,6 +245,12 @@ impl Operation {
     pub fn precedes(&self, other: &Self) -> bool {
         self.completed.is_some_and(|completed| completed < other.invoked)
     }
+}
+
+/// Returns whether an error is [`CONDITION_FAILED`], in any case and with any separator.
+fn is_condition_failed(error: &str) -> bool {
+    let letters = |name: &str| name.replace(['-', '_', ' '], "").to_ascii_lowercase();
+    error == CONDITION_FAILED || letters(error) == letters(CONDITION_FAILED)
 }
 
 /// Describes the request: `read 1`, `write 2`, `cas nil→3`.
