@@ -302,9 +302,12 @@ for (const [user, options] of [["wide", {}], ["narrow", PHONE]]) {
   const lines = { "Wool socks": 1, "Green tea": 1 };
   await shows(lines, /^$/, tab);
 
-  // After a 204 the page stays, as it does until a slow response arrives.
-  await tab.route("**/logout", route => route.fulfill({ status: 204 }));
-  await Promise.all([tab.waitForResponse("**/logout"), click("Log out", tab)]);
+  // The page stays, as it does until a slow response arrives. The form is not really sent, because
+  // Playwright would wait for that navigation.
+  await button("Log out", tab).evaluate(element =>
+    element.form.addEventListener("submit", event => event.preventDefault(), { once: true }),
+  );
+  await click("Log out", tab);
   await clickAgain("Log out", 120, tab);
 
   step("a quantity that was only typed stops a checkout");
