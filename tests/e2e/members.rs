@@ -316,7 +316,9 @@ fn command_withdraws_its_change_if_that_is_refused_after_it_was_staged() {
         assert_eq!(follower.finish().1, Some(2), "it leaves another command's change staged");
 
         cluster.restart(3).await;
-        assert_eq!(owners.map(|owner| owner.finish().1), [Some(1); 2]);
+        for (said, code) in owners.map(Running::finish) {
+            assert_eq!(code, Some(1), "{said}");
+        }
         assert_eq!(duplicate.finish().1, Some(0), "an equal change has the same effect");
         until("only the followed change stays staged", list, |list| {
             matches!(&list["staged"].as_array().expect("changes")[..],
