@@ -179,6 +179,8 @@ mutants! {
     FallbackNotfoundCounts = "fallback-notfound-counts" of "Q2",
     /// Any handoff acknowledgement deletes the hint, regardless of its digest.
     DeleteHintUnconditionally = "delete-hint-unconditionally" of "H1",
+    /// One receipt for a hint's current version makes those for older versions count too.
+    CurrentReceiptSettlesAll = "current-receipt-settles-all" of "H1",
     /// A write that leaves a hint's object unchanged adds no hint target.
     NoopAddsNoHintTarget = "noop-adds-no-hint-target" of "H1",
     /// A receipt that awaits those of a hint's other targets still counts after a later write.

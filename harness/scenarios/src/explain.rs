@@ -85,6 +85,7 @@ fn is_false_claim(kind: Kind) -> bool {
         Kind::Violation(
             Property::AcksMatchDisk
                 | Property::ResponsesMatchStorage
+                | Property::HintsAwaitReceipts
                 | Property::DrainedNodesAreEmpty
                 | Property::BackupsAreComplete
                 | Property::CatchUpIncludesStrictWrites

@@ -85,6 +85,15 @@ mod with_mutants {
         }
     }
 
+    #[test]
+    #[cfg_attr(not(feature = "mutants"), ignore = "needs the feature `mutants`")]
+    fn seeds_catch_a_hint_that_is_settled_without_a_receipt() {
+        let mutant = Some(Mutant::DeleteHintUnconditionally);
+        let failure = (0..100).map(Scenario::draw).find_map(|of| play(&of, mutant).failure);
+        let kind = failure.map(|failure| failure.kind);
+        assert_eq!(kind, Some(Kind::Violation(Property::HintsAwaitReceipts)));
+    }
+
     /// The mutant delays repair only under continuous writes, so this shows that seeds check that.
     #[test]
     #[cfg_attr(not(feature = "mutants"), ignore = "needs the feature `mutants`")]

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use cartwheel_properties::claims::{SloppyReads, stages_own_forget};
+use cartwheel_properties::claims::{HintReceipts, SloppyReads, stages_own_forget};
 use cartwheel_protocol::{
     FreeSpace, ReapRun, Replica, Stopwatch, SyncToken, Timer, TreeId,
     bucket::{Bucket, Spread},
@@ -122,6 +122,8 @@ pub(crate) struct Shard {
     pub(crate) equal: BTreeSet<(TreeId, NodeId)>,
     /// What the check of honest reads knows of the shard.
     pub(crate) reads: SloppyReads,
+    /// What the check of settled hints knows of the shard.
+    pub(crate) receipts: HintReceipts,
 }
 
 /// A sync token that waits for an fsync.

@@ -346,7 +346,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "reap-slow-clock"
         "reap-node-config"
     ]
-    "crossings": "Background work meets a waiting hint and one fault" [
+    "crossings": "Background work meets a rare state or a fault" [
         "removal-on-full-disk"
         "reap-beside-hint"
         "reap-two-partitions"
@@ -355,6 +355,9 @@ const SUBJECTS: &[Subject] = subjects! {
         "read-after-repair"
         "handoff-after-repair"
         "hint-replaced"
+        "receipts-of-two-versions"
+        "full-joiner"
+        "prune-beside-young-cancellation"
         "barrier-after-restart"
     ]
     "membership": "Gossip, and Paxos on ring layouts" [

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use cartwheel_properties::claims::SloppyReads;
+use cartwheel_properties::claims::{HintReceipts, SloppyReads};
 use cartwheel_protocol::{
     Config, FreeSpace, Input, Replica, Timer,
     id::{Incarnation, NodeId},
@@ -27,6 +27,8 @@ pub struct Host {
     pub(crate) suspects: u16,
     /// What the check of honest reads knows of the process.
     pub(crate) reads: SloppyReads,
+    /// What the check of settled hints knows of the process.
+    pub(crate) receipts: HintReceipts,
     /// Number of times the process has started.
     starts: u8,
     /// Number of client requests sent to this incarnation.
@@ -71,6 +73,7 @@ impl Host {
             pauses: BTreeSet::new(),
             suspects: 0,
             reads: SloppyReads::default(),
+            receipts: HintReceipts::default(),
             starts: 0,
             requests: 0,
             is_lost: false,
@@ -102,6 +105,7 @@ impl Host {
         self.pauses.clear();
         self.suspects = 0;
         self.reads = SloppyReads::default();
+        self.receipts = HintReceipts::default();
         self.requests = 0;
         self.view = None;
         self.space = FreeSpace::Ample;

@@ -177,6 +177,10 @@ impl Host {
             if self.reads.check(node, view, &self.disk, &effects)? {
                 exercised |= Property::ReadsWaitOrDegrade;
             }
+            let written = self.disk.overwritten();
+            if self.receipts.check(node, view, &input, &effects, &written, &self.disk)? {
+                exercised |= Property::HintsAwaitReceipts;
+            }
             Ok(exercised)
         });
 

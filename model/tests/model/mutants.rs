@@ -16,7 +16,7 @@ use cartwheel_model::{
     property::Property,
 };
 use cartwheel_protocol::mutants::Mutant;
-use stateright::{Checker, Model};
+use stateright::{Checker, HasDiscoveries, Model};
 
 fn limits() -> Limits {
     // The command's own limits of time and memory: the speed of a machine is not tested here.
@@ -127,6 +127,17 @@ fn a_change_that_is_merged_across_a_gap_loses_an_acknowledged_addition() {
     let model = WorldModel::new(&plan, Some(Mutant::ChangeIgnoresGaps));
     let checker = model.checker().spawn_bfs().join();
     checker.assert_any_discovery(Property::NoAcknowledgedWriteIsLost.name());
+}
+
+/// The shortest traces of these mutants end where the hint is settled. These go on to the harm.
+#[test]
+fn a_hint_that_is_settled_without_a_receipt_costs_an_acknowledged_write_a_copy() {
+    let harm = Property::AcknowledgedIsDurable.name();
+    for entry in Caught::all().filter(|entry| entry.property == Property::HintsAwaitReceipts) {
+        let model = WorldModel::new(entry.preset().world(), Some(entry.mutant));
+        let checker = model.checker().finish_when(HasDiscoveries::AnyOf([harm].into()));
+        assert!(checker.spawn_bfs().join().discovery(harm).is_some(), "{}", entry.mutant);
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! | a write or a hint is acknowledged | it is stored, and a fallback will hand it off |
 //! | a copy, a new offer or a page of catch-up | it is exactly what is stored |
 //! | a digest is acknowledged, or listed for catch-up | it is that of a stored record |
+//! | a hint is settled for an owner | that owner has acknowledged the stored digest |
 //! | the number of hints | it is the number of targets in the stored records |
 //! | a read's response | it includes the copy that completed its quorum, and that copy's removals |
 //! | a sloppy read is *degraded*, or is not | it has waited for its owners, or has R of them |
@@ -25,6 +26,7 @@ mod backup;
 mod digest;
 mod members;
 mod reads;
+mod receipts;
 mod ring;
 mod step;
 
@@ -41,6 +43,7 @@ pub use self::{
     digest::check_digest,
     members::{check_member_effect, stages_own_forget},
     reads::SloppyReads,
+    receipts::HintReceipts,
     step::{Step, includes},
 };
 use crate::{Property, Violation};

@@ -44,7 +44,8 @@ impl Cluster {
         let node = at.id();
         let Some(process) = &mut at.process else { return };
         let shards = process.shards.len() as u16;
-        let Shard { replica, view, time_ms, reads, .. } = &mut process.shards[usize::from(shard)];
+        let Shard { replica, view, time_ms, reads, receipts, .. } =
+            &mut process.shards[usize::from(shard)];
         let time_ms = *time_ms;
         reads.note_input(view.as_deref(), input);
         let Some(view) = view else { return };
@@ -68,6 +69,8 @@ impl Cluster {
         }
 
         let checked = checked.and(reads.check(node, view, storage, effects).map(drop));
+        let settled = receipts.check(node, view, input, effects, &written, storage);
+        let checked = checked.and(settled.map(drop));
         let checked = checked.and(self.check_equal_pairs(host, shard, input, effects));
         self.record_violation(checked);
     }
