@@ -97,8 +97,12 @@ pub(crate) struct Catalogue {
     pub(crate) focus: Vec<(Job, u64)>,
     /// Partial searches of those subjects' large presets, the largest last.
     pub(crate) probes: Vec<Job>,
-    /// The searches of the other subjects and of variants, each with its cost in states.
+    /// The searches of the other subjects, each with its approximate number of states.
     pub(crate) searches: Vec<(Job, u64)>,
+    /// The bounded searches of the small presets' variants, each with its cost in states.
+    pub(crate) variants: Vec<(Job, u64)>,
+    /// The presets that accept N = 3, with that setting. Those of the changed subjects come last.
+    pub(crate) three_owners: Vec<PresetText>,
 }
 
 /// The result of a job.

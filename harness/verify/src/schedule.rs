@@ -5,8 +5,9 @@
 //! all explorers. Only the *crossings*, which are tiny presets, come before everything else.
 //!
 //! A pass needs a *minimum exploration*, which does not depend on the speed of the machine: all
-//! crossings, enumerated presets and saved scenarios, and a fixed number of simulations. A change
-//! of the atomic register's proposer also needs the presets of that subject.
+//! crossings, variants, enumerated presets and saved scenarios, a walk with N = 3 through every
+//! preset that accepts it, and a fixed number of simulations. A change of the atomic register's
+//! proposer also needs the presets of that subject.
 //!
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
@@ -59,8 +60,12 @@ pub(crate) enum Lane {
     Focus,
     /// Bounded searches of the smallest scenarios of a cart and of a register.
     Enumerated,
-    /// Exhaustive searches of the other presets, and of variants.
+    /// Exhaustive searches of the other presets.
     Searches,
+    /// Bounded searches of the small presets, each with one more fault or another setting.
+    Variants,
+    /// Random paths through the presets with N = 3 instead of their own.
+    ThreeOwners,
     /// Random paths through all built-in presets, longer in each pass.
     Walks,
     /// Random paths through drawn presets.
@@ -77,10 +82,12 @@ pub(crate) enum Lane {
     Probes,
 }
 
-const LANES: [Lane; 11] = [
+const LANES: [Lane; 13] = [
     Lane::Crossings,
     Lane::Focus,
     Lane::Searches,
+    Lane::Variants,
+    Lane::ThreeOwners,
     Lane::Walks,
     Lane::Drawn,
     Lane::Seeds,
@@ -214,7 +221,7 @@ impl Schedule {
     pub(crate) fn should_compare(&self, lane: Lane) -> bool {
         let tally = self.tally(lane);
         match lane {
-            Lane::Crossings => !self.has_difference(),
+            Lane::Crossings | Lane::Variants | Lane::ThreeOwners => !self.has_difference(),
             Lane::Focus | Lane::Searches => {
                 !self.has_difference() && self.last_search_states <= MAX_COMPARED_STATES
             }
@@ -236,6 +243,8 @@ impl Schedule {
             Lane::Walks | Lane::Drawn | Lane::Seeds => tally.differed == 0,
             Lane::Crossings
             | Lane::Focus
+            | Lane::Variants
+            | Lane::ThreeOwners
             | Lane::Enumerated
             | Lane::Saved
             | Lane::DeeperWalks
@@ -247,13 +256,15 @@ impl Schedule {
             Lane::Focus if self.catalogue.focus.is_empty() => 0,
             Lane::Probes if self.catalogue.probes.is_empty() => 0,
             Lane::Searches if self.catalogue.searches.is_empty() => 0,
+            Lane::Variants if self.catalogue.variants.is_empty() => 0,
+            Lane::ThreeOwners if self.catalogue.three_owners.is_empty() => 0,
             Lane::Enumerated if self.catalogue.enumerated.is_empty() => 0,
             Lane::Saved if self.saved.is_empty() => 0,
             Lane::DeeperWalks if self.deeper_walks.is_empty() => 0,
             Lane::Forks if self.forks.is_empty() => 0,
             Lane::Walks if tally.started >= self.catalogue.all.len() as u64 => 2,
             Lane::Searches if !self.catalogue.focus.is_empty() => 3,
-            Lane::DeeperWalks | Lane::Forks | Lane::Probes => 4,
+            Lane::ThreeOwners | Lane::DeeperWalks | Lane::Forks | Lane::Probes => 4,
             Lane::Focus
             | Lane::Searches
             | Lane::Walks
@@ -261,7 +272,7 @@ impl Schedule {
             | Lane::Saved
             | Lane::Enumerated => 6,
             Lane::Seeds if self.favours_seeds => 30,
-            Lane::Seeds => 10,
+            Lane::Variants | Lane::Seeds => 10,
         };
         if is_unaffected && self.has_difference() { share / 2 } else { share }
     }
@@ -300,13 +311,15 @@ impl Schedule {
     }
 
     /// Returns the lanes of the minimum exploration, each with its number of jobs and their noun.
-    fn minimum(&self) -> [(Lane, u64, &'static str); 5] {
+    fn minimum(&self) -> [(Lane, u64, &'static str); 7] {
         let all =
             |lane, queued: usize, noun| (lane, self.tally(lane).started + queued as u64, noun);
         [
             all(Lane::Crossings, self.catalogue.crossings.len(), "crossing"),
             (Lane::Seeds, THOROUGH_SEEDS, "simulation"),
             all(Lane::Saved, self.saved.len(), "saved scenario"),
+            all(Lane::Variants, self.catalogue.variants.len(), "variant"),
+            all(Lane::ThreeOwners, self.catalogue.three_owners.len(), "N = 3 walk"),
             all(Lane::Enumerated, self.catalogue.enumerated.len(), "enumerated preset"),
             (
                 Lane::Focus,
@@ -322,7 +335,11 @@ impl Schedule {
         let first = self.seed * SEEDS_PER_RUN;
         let job = match lane {
             Lane::Crossings => self.catalogue.crossings.pop().expect("the lane is open"),
-            Lane::Focus | Lane::Searches => self.next_search(lane),
+            Lane::Focus | Lane::Searches | Lane::Variants => self.next_search(lane),
+            Lane::ThreeOwners => {
+                let preset = self.catalogue.three_owners.pop().expect("the lane is open");
+                Self::first_walk(preset, first + number)
+            }
             Lane::Enumerated => self.catalogue.enumerated.pop().expect("the lane is open"),
             Lane::Probes => self.catalogue.probes.pop().expect("the lane is open"),
             Lane::Walks => {
@@ -349,8 +366,7 @@ impl Schedule {
     }
 
     fn next_search(&mut self, lane: Lane) -> Job {
-        let Catalogue { focus, searches, .. } = &mut self.catalogue;
-        let searches = if lane == Lane::Focus { focus } else { searches };
+        let searches = searches_of(&mut self.catalogue, lane);
         let cost = |index: &usize| {
             let (job, states) = &searches[*index];
             let differs = job.preset().is_some_and(|it| self.differing_presets.contains(&it.name));
@@ -362,7 +378,7 @@ impl Schedule {
         job
     }
 
-    /// Returns the first job for a drawn preset. Many short walks find more than a few long ones.
+    /// Returns the first walk through a preset. Many short walks find more than a few long ones.
     pub(crate) const fn first_walk(preset: PresetText, seed: u64) -> Job {
         Job::Walk { preset, seed, steps: FIRST_STEPS }
     }
@@ -375,8 +391,7 @@ impl Schedule {
         tally.spent += took;
         tally.started -= 1;
         self.outgrown.insert(preset.name.clone(), false);
-        let Catalogue { focus, searches, .. } = &mut self.catalogue;
-        let searches = if lane == Lane::Focus { focus } else { searches };
+        let searches = searches_of(&mut self.catalogue, lane);
         let max_states = max_states.saturating_mul(REGROWTH);
         searches.push((Job::Exhaust { preset: preset.clone(), max_states }, max_states));
     }
@@ -424,6 +439,17 @@ impl Schedule {
     /// Adds the forks of a seed whose first difference is at this virtual time.
     pub(crate) fn add_forks(&mut self, seed: u64, from_us: u64) {
         self.forks.push_front((seed, Fork { from_us, number: 1 }));
+    }
+}
+
+/// Returns the queue of a lane whose searches are ordered by cost.
+fn searches_of(catalogue: &mut Catalogue, lane: Lane) -> &mut Vec<(Job, u64)> {
+    if lane == Lane::Focus {
+        &mut catalogue.focus
+    } else if lane == Lane::Variants {
+        &mut catalogue.variants
+    } else {
+        &mut catalogue.searches
     }
 }
 
@@ -516,6 +542,24 @@ mod tests {
         let mut schedule = Schedule::new(1, catalogue, &[]);
         let lanes: Vec<Lane> = (0..3).map(|_| schedule.next().0).collect();
         assert_eq!(lanes, [Lane::Crossings, Lane::Crossings, Lane::Focus]);
+    }
+
+    #[test]
+    fn each_variant_and_each_walk_with_three_owners_runs_once() {
+        let variant = |name, cost| (Job::Exhaust { preset: preset(name), max_states: 1 }, cost);
+        let catalogue = Catalogue {
+            all: vec![preset("only")],
+            variants: vec![variant("large", 2), variant("small", 1)],
+            three_owners: vec![preset("three")],
+            ..Catalogue::default()
+        };
+        let mut schedule = Schedule::new(1, catalogue, &[]);
+        assert_eq!(schedule.left_of_minimum(), ["32 simulations", "2 variants", "1 N = 3 walk"]);
+        let jobs = (0..100).filter_map(|_| match schedule.next() {
+            (Lane::Variants | Lane::ThreeOwners, Task::Run(job)) => Some(job.to_string()),
+            _ => None,
+        });
+        assert_eq!(jobs.collect::<Vec<_>>(), ["preset small", "preset three", "preset large"]);
     }
 
     #[test]

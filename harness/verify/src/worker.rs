@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use cartwheel_model::{
     atomic,
-    cli::{IN_CHECKOUT, fast_variants, growth_limit, shrunk, write_counterexample},
+    cli::{IN_CHECKOUT, fast_variants, growth_limit, shrunk, variants_with_three_owners, write_counterexample},
     counterexample::replay::Scenario,
     explore::{
         Limits, Report, Verdict, exhaust_recorded, random_walks_recorded,
@@ -38,8 +38,6 @@ use crate::{
 const SHRINK_WITHIN: Duration = Duration::from_secs(20);
 /// About how many times more states a variant has than its preset.
 const VARIANT_GROWTH: u64 = 30;
-/// Presets of up to this many states are searched before any variant, of which there are many.
-const VARIANT_PENALTY: u64 = 10_000;
 /// The number of states after which the partial search of a large preset stops.
 const PROBE_STATES: u64 = 400_000;
 /// Presets of more states than this are large: a search from the smallest up may not reach them.
@@ -151,9 +149,13 @@ fn catalogue(subjects: &[String]) -> Catalogue {
 
     for (variant, max_states) in fast_variants() {
         let states = Preset::named(&variant.name).and_then(|preset| preset.states);
-        let cost = VARIANT_PENALTY + states.map_or(max_states, |states| states * VARIANT_GROWTH);
-        catalogue.searches.push((Job::Exhaust { preset: text_of(&variant), max_states }, cost));
+        let cost = states.map_or(max_states, |states| states * VARIANT_GROWTH);
+        catalogue.variants.push((Job::Exhaust { preset: text_of(&variant), max_states }, cost));
     }
+
+    let mut three_owners = variants_with_three_owners();
+    three_owners.sort_by_key(is_focus);
+    catalogue.three_owners = three_owners.iter().map(text_of).collect();
     catalogue
 }
 

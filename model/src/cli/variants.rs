@@ -1,5 +1,6 @@
 //! Variants of the small presets, each with one more fault, one tighter limit or no reductions.
-//! They find bugs that lie just outside what a preset's author had in mind.
+//! They find bugs that lie just outside what a preset's author had in mind. So do the variants of
+//! all presets with N = 3, which are too large for anything but random walks.
 
 use std::io::{self, Write};
 
@@ -35,8 +36,10 @@ const INCREMENTED_BUDGETS: [&str; 14] = [
     "recover",
     "view-bump",
 ];
+/// The further events of a corruption with its repair, which no single budget allows.
+const REPAIRED_CORRUPTION: [(&str, u32); 3] = [("corrupt", 1), ("recover", 2), ("view-bump", 1)];
 /// Settings and limits that few presets have.
-const SETTINGS: [&str; 8] = [
+const SETTINGS: [&str; 9] = [
     "no-reduction=all",
     "large-object-bytes=1",
     "eager-bytes=1",
@@ -45,6 +48,8 @@ const SETTINGS: [&str; 8] = [
     "reap-page=1",
     "first-fallback=1",
     "duplicate=2",
+    // The disk fills up in two steps, and is then cleared.
+    "fill=3",
 ];
 
 /// All variants of small presets that can be explored.
@@ -53,27 +58,34 @@ fn variants(max_states: u64) -> Vec<Scenario> {
     let mut all = Vec::new();
     // The crossings are variants of each other already.
     for preset in Preset::all().iter().filter(small).filter(|preset| !preset.is_crossing()) {
-        let more = INCREMENTED_BUDGETS.iter().map(|name| {
-            let times = preset.line(name).and_then(|times| times.parse().ok()).unwrap_or(0_u32);
-            format!("{name}={}", times + 1)
-        });
-        let is_new = |setting: &&&str| {
-            let name = setting.split_once('=').map(|(name, _)| name);
-            name.is_some_and(|name| preset.line(name).is_none())
-        };
-        let settings = SETTINGS.iter().filter(is_new).map(|setting| (*setting).to_owned());
-        // Some do not fit the preset: it has no use for them, or no room.
-        let vary = |setting| {
-            let mut variant = Preset::find(&preset.name, &[setting]).ok()?;
-            if requires_more_than_is_guaranteed(&variant) {
-                return None;
+        let mut changes = Vec::from(INCREMENTED_BUDGETS.map(|name| vec![raised(preset, name, 1)]));
+        changes.push(REPAIRED_CORRUPTION.map(|(name, more)| raised(preset, name, more)).into());
+        for setting in SETTINGS {
+            if setting.split_once('=').is_some_and(|(name, _)| preset.line(name).is_none()) {
+                changes.push(vec![setting.to_owned()]);
             }
-            variant.shows.clear();
-            Some(Scenario { preset: variant, mutant: None })
-        };
-        all.extend(more.chain(settings).filter_map(vary));
+        }
+
+        let varied = changes.iter().filter_map(|settings| vary(preset, settings));
+        all.extend(varied.map(|preset| Scenario { preset, mutant: None }));
     }
     all
+}
+
+/// Returns the setting that allows `more` events of a budget than the preset does.
+fn raised(preset: &Preset, budget: &str, more: u32) -> String {
+    let times = preset.line(budget).and_then(|times| times.parse().ok()).unwrap_or(0_u32);
+    format!("{budget}={}", times + more)
+}
+
+/// Returns a preset with further settings, unless it has no use or no room for them.
+fn vary(preset: &Preset, settings: &[String]) -> Option<Preset> {
+    let mut variant = Preset::find(&preset.name, settings).ok()?;
+    if requires_more_than_is_guaranteed(&variant) {
+        return None;
+    }
+    variant.shows.clear();
+    Some(variant)
 }
 
 /// Whether a preset requires that no write is lost, although a write may lose all of its W disks.
@@ -92,6 +104,16 @@ pub fn fast_variants() -> Vec<(Preset, u64)> {
     all.map(|scenario| (scenario.preset, MAX_STATES)).collect()
 }
 
+/// Returns the presets with another N that accept N = 3, the default, with that setting.
+pub fn variants_with_three_owners() -> Vec<Preset> {
+    let has_other_n = |preset: &&Preset| match &preset.plan {
+        Plan::World(plan) => plan.owners != 3,
+        Plan::Decrees(plan) => plan.owners != 3,
+    };
+    let settings = ["n=3".to_owned()];
+    Preset::all().iter().filter(has_other_n).filter_map(|preset| vary(preset, &settings)).collect()
+}
+
 /// [Explores](bounded::explore) the variants.
 pub(super) fn explore(
     check: &Check,
@@ -99,7 +121,7 @@ pub(super) fn explore(
     out: &mut dyn Write,
 ) -> io::Result<Option<String>> {
     let scenarios = variants(if check.fast { MAX_VARIED_STATES_FAST } else { MAX_VARIED_STATES });
-    writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
+    writeln!(out, "\nVariants of small presets, each with one change: {}", scenarios.len())?;
     bounded::explore(check, &scenarios, MAX_STATES, worst, out)
 }
 
@@ -115,5 +137,21 @@ mod tests {
         // Both presets require that no write is lost, and only the first has writes with W = 1.
         assert!(!is_variant("delta-gap wipe=1") && !is_variant("delta-gap corrupt=1"));
         assert!(is_variant("delta-gap crash=1") && is_variant("unread-value wipe=1"));
+    }
+
+    #[test]
+    fn variants_fill_a_disk_and_repair_a_corruption() {
+        let all = variants(MAX_VARIED_STATES_FAST);
+        let is_variant = |name: &str| all.iter().any(|variant| variant.to_string() == name);
+        assert!(is_variant("reap-only-old fill=3"));
+        assert!(is_variant("reap-only-old corrupt=1 recover=2 view-bump=2"));
+    }
+
+    #[test]
+    fn only_presets_with_another_n_get_three_owners() {
+        let all = variants_with_three_owners();
+        let named = |name: &str| all.iter().find(|variant| variant.name == name);
+        assert_eq!(named("hints").map(|variant| variant.world().owners), Some(3));
+        assert!(named("default-cart").is_none());
     }
 }
