@@ -28,6 +28,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cluster::TestCluster,
+    command::cartwheel,
     running::{MAX_WAIT, eventually},
 };
 
@@ -409,6 +410,42 @@ async fn attributes_are_compared_by_value_however_they_were_stored() {
     let unread = Line::empty("shirt", Some("[1.0]".into()));
     cart.set_quantity(&unread, 4).await.expect("it replaces the handle's own addition");
     assert_eq!(v1(node, "GET", "carts/new?strict=true", "").1["items"][0]["quantity"], 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_retry_under_reaped_ids_is_refused_and_revives_nothing() {
+    let cluster = TestCluster::start_with_http().await;
+    let node = http(&cluster, 0);
+    let post = |path: &str, body: &Value| {
+        v1(node, "POST", &format!("carts/ann/{path}?strict=true&w=3"), &body.to_string())
+    };
+    let [tea, milk] = ["tea", "milk"].map(|sku| {
+        let add_id = add_id_text(new_add_id());
+        json!({ "sku": sku, "add_id": add_id })
+    });
+    let change = json!({ "add": [tea, milk] });
+    for body in [&change, &json!({ "remove": [milk["add_id"]] })] {
+        let (status, answer) = post("changes", body);
+        assert_eq!(status, 200, "{body}: {answer}");
+    }
+    let items = || v1(node, "GET", "carts/ann?strict=true", "").1["items"].clone();
+    let only_tea = items();
+    assert_eq!(only_tea.as_array().map(Vec::len), Some(1), "{only_tea}");
+
+    // Until the cancellation is reaped, a retry succeeds and changes nothing.
+    let address = cluster.nodes.addresses()[0].to_string();
+    eventually("the floor has passed the id of the milk", || {
+        cartwheel(&["reap", "--older-than", "0s", "--node", &address]);
+        post("items", &milk).1.to_string().contains("add_id_too_old")
+    });
+
+    // The gateway may replace the ids that it chose itself, but never those of a caller.
+    let removal_too = json!({ "remove": [add_id_text(new_add_id())], "add": [milk] });
+    for body in [change, removal_too] {
+        let (status, answer) = post("changes", &body);
+        assert!(status == 400 && answer.to_string().contains("add_id_too_old"), "{body}: {answer}");
+        assert_eq!(items(), only_tea, "after {body}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
