@@ -192,6 +192,11 @@ impl Schedule {
         self.tallies[lane as usize]
     }
 
+    /// Returns the number of finished jobs.
+    pub(crate) const fn finished(&self) -> usize {
+        self.finished.len()
+    }
+
     /// Returns the number of presets of the changed subjects, exhausted or not.
     pub(crate) const fn focus_presets(&self) -> u64 {
         self.tally(Lane::Focus).started + self.catalogue.focus.len() as u64

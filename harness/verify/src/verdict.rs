@@ -4,10 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// The first words of every pass.
+pub(crate) const NO_VIOLATION: &str = "no violation found";
+
 /// The result of a run.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum Verdict {
-    /// Nothing failed in what this text lists.
+    /// Nothing failed. The text says in one sentence what that shows.
     Passed(String),
     /// Something failed.
     Failed(Failure),
@@ -50,6 +53,11 @@ impl Failure {
 }
 
 impl Verdict {
+    /// Returns a pass, with what else the run has shown.
+    pub(crate) fn passed(finding: &str) -> Self {
+        Self::Passed(format!("{NO_VIOLATION}, and {finding}"))
+    }
+
     /// Returns the exit code.
     pub(crate) const fn code(&self) -> u8 {
         match self {
@@ -61,8 +69,8 @@ impl Verdict {
 
     /// Turns a pass into *unknown* for this reason. Other verdicts get it as a remark.
     pub(crate) fn doubt(mut self, reason: &str) -> Self {
-        if let Self::Passed(text) = self {
-            return Self::Unknown(format!("{reason}; {text}"));
+        if let Self::Passed(_) = self {
+            return Self::Unknown(reason.to_owned());
         }
         self.add(reason);
         self
@@ -102,8 +110,8 @@ mod tests {
 
     #[test]
     fn a_doubt_turns_only_a_pass_into_unknown() {
-        let passed = Verdict::Passed("no failure".into());
-        assert_eq!(passed.doubt("not compared").to_string(), "unknown: not compared; no failure");
+        let passed = Verdict::passed("your change was exercised");
+        assert_eq!(passed.doubt("not compared").to_string(), "unknown: not compared");
         let failed = Verdict::Failed(Failure { kind: Kind::Test, what: "a fails\nb".into() });
         assert_eq!(
             failed.doubt("not compared").to_string(),

@@ -13,7 +13,10 @@ use std::{
 use anyhow::{Context as _, bail};
 use cartwheel_model::{
     atomic,
-    cli::{IN_CHECKOUT, fast_variants, growth_limit, shrunk, variants_with_three_owners, write_counterexample},
+    cli::{
+        IN_CHECKOUT, fast_variants, growth_limit, shrunk, variants_with_three_owners,
+        write_counterexample,
+    },
     counterexample::replay::Scenario,
     explore::{
         Limits, Report, Verdict, exhaust_recorded, random_walks_recorded,
