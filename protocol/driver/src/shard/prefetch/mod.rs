@@ -20,6 +20,7 @@
 //! Background work, which scans or names many keys, still reads on the shard's thread. It does so
 //! one page at a time, and the throttle lengthens its pauses when requests become slow.
 
+#[path = "../../../../../node/src/shard/readers.rs"]
 mod readers;
 
 use std::{
