@@ -1,5 +1,5 @@
-//! Lists the crate's source files for its constant `SOURCES`. Both crates of the core have a copy
-//! of this script, because a checkout may lack symbolic links, and a vendored crate its parent.
+//! Lists the crate's source files for its constant `SOURCES`. Each verified crate has a copy of
+//! this script, because a checkout may lack symbolic links, and a vendored crate its parent.
 //!
 //! Cargo decides by file times what to rebuild, so `cargo verify` compares these texts with the
 //! working tree. They are read by the same run of rustc that compiles them.

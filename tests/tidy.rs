@@ -26,14 +26,15 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("text", &[]),
     ("protocol", &[]),
     ("atomic", &[]),
+    ("driver", &["protocol"]),
     ("checker", &[]),
     ("environment", &[]),
     ("properties", &["protocol"]),
     ("model", &["args", "atomic", "properties", "protocol", "text"]),
-    ("simulator", &["environment", "properties", "protocol"]),
+    ("simulator", &["driver", "environment", "properties", "protocol"]),
     ("rpc", &["protocol", "text"]),
     ("client", &["atomic", "protocol", "rpc"]),
-    ("node", &["args", "protocol", "rpc", "text"]),
+    ("node", &["args", "driver", "protocol", "rpc", "text"]),
     ("http", &["client", "text"]),
     ("backup", &["client", "protocol", "text"]),
     ("campaign", &["args", "checker", "environment", "protocol", "text"]),
@@ -57,7 +58,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "traffic",
         ],
     ),
-    ("verify", &["args", "atomic", "model", "protocol", "scenarios"]),
+    ("verify", &["args", "atomic", "driver", "model", "protocol", "scenarios"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and
@@ -68,6 +69,9 @@ const TEST_ARROWS: &[(&str, &str)] = &[
     ("protocol", "environment"),
     ("protocol", "simulator"),
 ];
+
+/// The directory of the driver, which the node and the simulator share.
+const DRIVER: &str = "protocol/driver/";
 
 /// The tables in which a manifest names dependencies.
 const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
@@ -135,7 +139,8 @@ fn check_no_mutants_in_dependencies(path: &str, manifest: &str) -> Vec<Complaint
 
 fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
     // Everything outside the core is a driver, so a crate that moves or is added stays checked.
-    if source.path.starts_with("protocol/") || !source.path.contains("src/") {
+    let is_core = source.path.starts_with("protocol/") && !source.path.starts_with(DRIVER);
+    if is_core || !source.path.contains("src/") {
         return Vec::new();
     }
     let names = |line: &str, word: &str| {
@@ -242,9 +247,11 @@ const MAX_MUTANT_CONDITIONS: usize = 20;
 /// The files that newcomers read first, in which every mutant is a statement.
 const WITHOUT_CONDITIONS: [&str; 3] = ["/quorum/write.rs", "/quorum/read.rs", "/object.rs"];
 
-/// Whether a file belongs to the core, apart from [`MUTANTS`].
+/// Whether a file belongs to the core or its driver, apart from those that define `mutant!`.
 fn is_core(source: &Source) -> bool {
-    source.path.starts_with("protocol/src/") && source.path != MUTANTS
+    let in_driver = source.path.strip_prefix(DRIVER);
+    (source.path.starts_with("protocol/src/") && source.path != MUTANTS)
+        || in_driver.is_some_and(|path| path.starts_with("src/") && path != "src/lib.rs")
 }
 
 /// Returns the lines of a file that are not comments, trimmed, with their numbers.
@@ -455,7 +462,8 @@ fn check_duties_have_tests(page: &str, sources: &[Source]) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     for name in rows.iter().filter_map(|row| row.split('|').nth(2)).flat_map(|it| it.split(',')) {
         let name = name.trim_matches([' ', '`']);
-        let mut of_node = sources.iter().filter(|source| source.path.starts_with("node/"));
+        let is_of_node = |it: &&Source| it.path.starts_with("node/") || it.path.starts_with(DRIVER);
+        let mut of_node = sources.iter().filter(is_of_node);
         let found = of_node.find_map(|source| source.text.split_once(&format!("fn {name}(")));
         let attributes = found.and_then(|(before, _)| before.rsplit("\n\n").next());
         if attributes.is_none_or(|attributes| attributes.contains("#[ignore")) {
@@ -531,9 +539,10 @@ fn the_tree_is_tidy() {
 }
 
 #[test]
-fn both_crates_of_the_core_have_the_same_build_script() {
+fn all_verified_crates_have_the_same_build_script() {
     let read = |path| fs::read_to_string(root().join(path)).expect("exists");
     assert_eq!(read("protocol/build.rs"), read("protocol/atomic/build.rs"));
+    assert_eq!(read("protocol/build.rs"), read("protocol/driver/build.rs"));
 }
 
 fn source(path: &str, text: &str) -> Source {

@@ -268,6 +268,13 @@ pub const SIMULATED: &[Mutant] = &[
     Mutant::UpgradeSkipsCheck,
     Mutant::UpgradeTrustsStaleVersion,
     Mutant::GossipIgnoresVersion,
+    Mutant::EmptySyncEndsEarly,
+    Mutant::MetadataSkipsFsync,
+    Mutant::HeadSkipsEntries,
+    Mutant::ChunksOverwritten,
+    Mutant::TargetsOnlyCached,
+    Mutant::StalePrefetchCached,
+    Mutant::BackgroundSkipsCache,
 ];
 
 const fn caught(mutant: Mutant, preset: &'static str, property: Property) -> Caught {

@@ -1,4 +1,4 @@
-//! A Cartwheel node: drives the protocol core with sockets, threads and a storage engine.
+//! A Cartwheel node: gives the core and its driver sockets, threads and a storage engine.
 //!
 //! A client's put takes this path:
 //! 1. `server` reads it from the connection and applies admission control.
@@ -15,7 +15,7 @@
 //! | `startup` | open the store, find or bootstrap a cluster, verify the node's identity |
 //! | `server` | the RPC server for peers and clients, and the HTTP port |
 //! | `control` | the membership thread: gossip, failure detection, layout changes |
-//! | `shard` | the replica threads, their inboxes and their storage |
+//! | `shard` | the threads that run the driver's shards, and their inboxes |
 //! | `transport` | outgoing connections to peers |
 //! | `error` | [`NodeError`] |
 //! | `store` | the data directory: identity, metadata, quarantine, salvage |
@@ -51,8 +51,6 @@ pub use node::{
     EXIT_FAIL_STOP, EXPIRY_OVERDUE_INTERVALS, ExitReason, Expire, Node, OnFailure, Options, run,
 };
 pub use server::http::{Routes, Site};
-#[doc(hidden)]
-pub use shard::SteppedShard;
 #[doc(hidden)]
 pub use store::{DataDir, Store, quarantine::open_checked};
 pub use store::{Records, Salvage, StoreError, StoreId, format_store, set_aside_stores, store_id};

@@ -15,6 +15,7 @@ use core::fmt;
 /// Runs a statement if the named mutant is enabled. `let NAME = VALUE` replaces the value of an
 /// existing variable for the rest of the block, and `if CONDITION => STATEMENT` adds a condition.
 #[cfg(feature = "mutants")]
+#[macro_export]
 macro_rules! mutant {
     ($mutant:ident, let $name:ident = $value:expr $(,)?) => {
         let $name = if $crate::mutants::Mutant::$mutant.is_enabled() { $value } else { $name };
@@ -442,6 +443,20 @@ mutants! {
     UpgradeTrustsStaleVersion = "upgrade-trusts-stale-version" of "U1",
     /// Gossip carries a command of a newer wire version to a peer that may not support it.
     GossipIgnoresVersion = "gossip-ignores-version" of "U1",
+    /// A shard without buffered writes reports an fsync at once, although a commit is under way.
+    EmptySyncEndsEarly = "empty-sync-ends-early" of "R4",
+    /// A commit that has only metadata, such as a vote, is not fsynced.
+    MetadataSkipsFsync = "metadata-skips-fsync" of "R4",
+    /// A cart's head omits a change that keeps the number of entries and the last one.
+    HeadSkipsEntries = "head-skips-entries" of "R4",
+    /// A changed chunk of a large value is overwritten before the value's commit.
+    ChunksOverwritten = "chunks-overwritten" of "R4",
+    /// A write that changes only a hint's targets reaches the cache, but not the disk.
+    TargetsOnlyCached = "targets-only-cached" of "R4",
+    /// A prefetch is cached although its key was written meanwhile.
+    StalePrefetchCached = "stale-prefetch-cached" of "R4",
+    /// Background writes leave the cache as it is.
+    BackgroundSkipsCache = "background-skips-cache" of "R4",
 }
 
 impl Mutant {

@@ -93,10 +93,11 @@ impl Write {
 }
 
 impl Scenario {
-    /// Whether write availability can be checked. That requires fallbacks, and no adversary, whose
-    /// faults are not in the history.
+    /// Whether write availability can be checked. That requires fallbacks, and neither an adversary
+    /// nor slow shards, whose faults are not in the history.
     pub(super) fn must_be_writable(&self) -> bool {
-        self.cluster.fallbacks && self.cluster.adversary.is_none()
+        let has_delays = self.cluster.driver.is_some_and(|driver| driver.has_delays());
+        self.cluster.fallbacks && self.cluster.adversary.is_none() && !has_delays
     }
 
     /// Whether carts reach their limit, which excuses additions but not removals.

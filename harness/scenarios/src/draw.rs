@@ -72,6 +72,7 @@ impl Scenario {
         if rng.chance(0.25) {
             scenario.vary_buckets(&mut rng);
         }
+        scenario.draw_driver(&mut Rng::of(seed, STREAM + 60));
         scenario
     }
 
@@ -429,6 +430,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
             older_than_ms: rng.between(1, 1_500),
         }),
         fallbacks: true,
+        driver: None,
         adversary: None,
         neighbours: None,
         cold_values_per_s: None,

@@ -91,6 +91,8 @@ fn is_false_claim(kind: Kind) -> bool {
                 | Property::CatchUpIncludesStrictWrites
                 | Property::ReapVerdictsMatchDisk
                 | Property::ReapFloorsAreEnforced
+                | Property::StoresReadWhatWasWritten
+                | Property::InputsComeWhenDue
         )
     )
 }

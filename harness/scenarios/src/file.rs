@@ -154,6 +154,8 @@ fn range(path: &str) -> RangeInclusive<i128> {
         "tree_depth" => 0..=MAX_TREE_DEPTH.into(),
         "retransmit_doublings" => 0..=16,
         "concurrency" | "carts" | "max_burst" | "suspect_after" => 1..=1_000,
+        "turn_inputs" | "min_cached_records" | "batch_chunks" | "max_reads" => 1..=1_000,
+        "chunk_bytes" => 16..=1 << 20,
         "rate" | "cart_size" => 1..=100_000,
         "pinned" | "bursts_per_s" | "cold_values_per_s" => 0..=1_000,
         "adds" | "removes" | "strict" | "settings" | "attributes" => 0..=100,

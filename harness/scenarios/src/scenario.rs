@@ -10,7 +10,7 @@ use cartwheel_campaign::{
 };
 use cartwheel_environment::ZoneLatency;
 use cartwheel_protocol::{MAX_TREE_DEPTH, bucket::Spread, key::Partitions, mutants::Mutant};
-use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Settings};
+use cartwheel_simulator::{Adversary, DiskSpeed, DriverSettings, Neighbours, Network, Settings};
 use serde::{Deserialize, Serialize};
 
 use crate::{BucketQuorums, RequestQuorums, simulated_cluster::Reaping};
@@ -147,6 +147,9 @@ pub struct ClusterPlan {
     /// The fsync latency; `None` is a healthy SSD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpeed>,
+    /// The shards' turns and stores; `None` gives each event a turn at once, without a real store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub driver: Option<DriverSettings>,
     /// The faults targeted at specific protocol steps, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adversary: Option<Adversary>,
@@ -261,6 +264,7 @@ impl Scenario {
             network: cluster.network.unwrap_or(Network::SOUND),
             zone_latency: cluster.zone_latency_ms.clone(),
             disk: cluster.disk.unwrap_or(DiskSpeed::SOUND),
+            driver: cluster.driver.unwrap_or_default(),
             adversary: cluster.adversary,
             neighbours: cluster.neighbours,
             cold_values_per_s: cluster.cold_values_per_s.unwrap_or(0),

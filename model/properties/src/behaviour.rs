@@ -171,7 +171,7 @@ impl Behaviour {
         }
     }
 
-    /// Records a result that goes to a client, of which `text` omits nothing.
+    /// Records a result, such as one that goes to a client, of which `text` omits nothing.
     pub fn result(&mut self, text: fmt::Arguments<'_>) {
         self.describe(text);
         self.add(text, &[]);

@@ -1,11 +1,19 @@
 //! Simulated disks: stored records, and the unsynced writes that a crash may lose.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, OnceCell},
     collections::{BTreeMap, VecDeque},
+    convert::Infallible,
     sync::Arc,
+    time::Duration,
 };
 
+use bytes::Bytes;
+use cartwheel_driver::{
+    commit::{self, Commit, ShardId, commit_round},
+    storage::{self, Loaded, ShardStorage, encode_membership},
+};
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
@@ -14,20 +22,33 @@ use cartwheel_protocol::{
     shard_of,
 };
 
+use crate::{
+    settings::StoreSettings,
+    store::{Activity, Compared, Contents, Marks, Mismatch, Store},
+};
+
 /// The writer id of the membership state machine. Shards use their index.
 pub(crate) const MEMBERSHIP: u16 = u16::MAX;
 
 /// One node's disk.
 ///
-/// It holds the latest version of all data, and an undo log of the unsynced writes.
+/// It holds the latest version of all data, and an undo log of the unsynced writes. If it also has
+/// a real [`Store`], these are its oracle.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     records: BTreeMap<RecordKey, Stored>,
     saved: Option<Arc<PersistentState>>,
     /// Unsynced writes, oldest first.
     tail: VecDeque<Write>,
+    /// The writers' commits that wait for a round, each with the most recent step at its arrival.
+    queued: VecDeque<(u64, Commit)>,
+    store: Option<Box<Store>>,
+    /// The first difference between the store and the oracle, until the cluster reports it.
+    pub(crate) mismatch: Option<Mismatch>,
     /// The number of the most recent step.
     step: u64,
+    /// The last step that an fsync has covered.
+    pub(crate) synced_step: u64,
     /// The number of fsyncs that committed at least one write.
     pub(crate) commits: u64,
     /// The reads through [`Storage`]: one per lookup or scan, and one per scanned record.
@@ -71,6 +92,67 @@ pub(crate) struct ShardDisk<'a> {
 }
 
 impl Disk {
+    /// Creates an empty disk, with a real store if there are settings for one.
+    pub(crate) fn new(store: Option<&StoreSettings>) -> Self {
+        Self { store: store.map(|settings| Box::new(Store::new(settings))), ..Self::default() }
+    }
+
+    /// Drops the real store, and goes on with the oracle alone.
+    pub(crate) fn drop_store(&mut self) {
+        self.store = None;
+    }
+
+    /// Gives `work` the storage of one shard, whose reads seem to wait as long as `waits`.
+    pub(crate) fn access<T>(
+        &mut self,
+        [shard, shards]: [u16; 2],
+        storage: &mut ShardStorage,
+        waits: Duration,
+        work: impl FnOnce(&mut Compared<'_>) -> T,
+    ) -> T {
+        let store = self.store.take();
+        let reader = store.as_ref().map(|store| store.reader(waits));
+        let mut compared = Compared {
+            oracle: ShardDisk { disk: self, shard, shards },
+            records: reader.as_ref().map(|reader| storage.over(reader)),
+            mismatch: OnceCell::new(),
+        };
+        let result = work(&mut compared);
+        let mismatch = compared.mismatch.into_inner();
+        self.note(mismatch.map_or(Ok(()), Err));
+        self.store = store;
+        result
+    }
+
+    /// Returns what the real store has read and written, if there is one.
+    pub(crate) fn activity(&self) -> Option<Activity> {
+        self.store.as_deref().map(Store::activity)
+    }
+
+    /// Reads the committed state of a record from the real store; `None` if that fails.
+    pub(crate) fn prefetch(&self, key: &RecordKey, waits: Duration) -> Option<Loaded> {
+        Loaded::read(&self.store.as_ref()?.reader(waits), key).ok()
+    }
+
+    /// Queues a writer's commit for the next round.
+    pub(crate) fn queue(&mut self, commit: Commit) {
+        // A round that has begun must not take in a commit that has come later.
+        if self.queued.back().is_some_and(|(step, _)| *step == self.step) {
+            self.step += 1;
+        }
+        self.queued.push_back((self.step, commit));
+    }
+
+    /// Whether writes or commits wait for an fsync.
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.has_tail() || !self.queued.is_empty()
+    }
+
+    /// Whether a shard has an unsynced write in the steps up to `step`.
+    pub(crate) fn has_unsynced(&self, shard: u16, step: u64) -> bool {
+        self.tail.iter().take_while(|write| write.step <= step).any(|write| write.writer == shard)
+    }
+
     /// Begins the next step, and returns its number. All writes until the next one belong to it.
     pub(crate) fn begin_step(&mut self) -> u64 {
         self.step += 1;
@@ -99,18 +181,103 @@ impl Disk {
         !self.tail.is_empty()
     }
 
-    /// Makes all writes up to a step durable.
-    pub(crate) fn sync(&mut self, step: u64) {
-        let before = self.tail.len();
-        while self.tail.front().is_some_and(|write| write.step <= step) {
-            self.tail.pop_front();
+    /// Runs a round that makes all writes up to a step durable, and checks the real store.
+    pub(crate) fn sync(&mut self, step: u64, rng: &mut Rng) -> Marks {
+        // A power loss costs a full scan, so a larger store gets fewer.
+        let loses_power = rng.below(self.records.len() as u64 / 2 + 1) == 0;
+        let before = if loses_power { self.durable_contents() } else { None };
+
+        let writes = self.tail.partition_point(|write| write.step <= step);
+        let mut keys = Vec::new();
+        for write in self.tail.drain(..writes) {
+            if let (Before::Record(key, _), Some(_)) = (write.before, &self.store) {
+                keys.push(key);
+            }
         }
-        self.commits += u64::from(self.tail.len() < before);
+        self.commits += u64::from(writes > 0);
+        self.synced_step = step;
+
+        let commits = self.queued.partition_point(|(queued, _)| *queued <= step);
+        let round = self.queued.drain(..commits).map(|(_, commit)| commit).collect();
+        let marks = self.run_round(round);
+        if let Some(store) = &self.store {
+            let mut checked =
+                keys.iter().try_for_each(|key| store.check_record(key, self.durable(key)));
+            if let Some(before) = before
+                && let Some(after) = self.durable_contents()
+            {
+                checked = checked.and_then(|()| store.check_power_loss(&before, &after, rng));
+            }
+            self.note(checked);
+        }
+        marks
+    }
+
+    fn run_round(&mut self, round: Vec<Commit>) -> Marks {
+        let mut marks = Marks::new();
+        if let Some(store) = &mut self.store {
+            let committed = store.commit(round, &mut marks);
+            self.note(committed);
+        } else {
+            let advance = |shard, step| marks.push((shard, step));
+            let Ok(()) = commit_round(round, 0, |_, _| Ok::<_, Infallible>(()), advance);
+        }
+        marks
+    }
+
+    /// Returns what a restart must find in the real store, if there is one.
+    fn durable_contents(&self) -> Option<Contents> {
+        let commits = self.store.as_ref()?.commits();
+        let mut records: BTreeMap<&RecordKey, &Stored> = self.records.iter().collect();
+        for write in self.tail.iter().rev() {
+            if let Before::Record(key, before) = &write.before {
+                records.insert(key, before);
+            }
+        }
+        let present = records.into_iter().filter(|(_, stored)| **stored != Stored::Absent);
+        let records = present.map(|(key, stored)| (key.clone(), stored.clone())).collect();
+        Some(Contents { records, membership: self.durable_saved().map(encode_membership), commits })
+    }
+
+    /// Keeps the first difference between the store and the oracle.
+    fn note(&mut self, checked: Result<(), Mismatch>) {
+        if let Err(mismatch) = checked {
+            self.mismatch.get_or_insert(mismatch);
+        }
     }
 
     /// Rolls back a suffix of each writer's unsynced steps. `keep` maps a writer's number of
-    /// unsynced steps to the number that survive. Returns the number of lost steps.
-    pub(crate) fn crash(&mut self, mut keep: impl FnMut(u64) -> u64) -> u64 {
+    /// unsynced steps to the number that may survive. Returns the number of lost steps.
+    ///
+    /// A real store commits the rest, and loses power in a round with that suffix.
+    pub(crate) fn crash(&mut self, keep: impl FnMut(u64) -> u64, rng: &mut Rng) -> u64 {
+        let (first_lost, lost_steps) = self.choose_lost(keep);
+        let is_kept = |writer, step| first_lost.get(&writer).is_none_or(|first| step < *first);
+        while let Some(write) = self.tail.pop_back() {
+            match write.before {
+                _ if is_kept(write.writer, write.step) => {}
+                Before::Record(key, before) => drop(self.set(key, before)),
+                Before::Saved(before) => self.saved = before,
+            }
+        }
+
+        let mut kept = Vec::new();
+        let mut lost = Vec::new();
+        for (step, commit) in self.queued.drain(..) {
+            if is_kept(commit.shard.0, step) { kept.push(commit) } else { lost.push(commit) }
+        }
+        self.run_round(kept);
+        if let Some(durable) = self.durable_contents()
+            && let Some(store) = &mut self.store
+        {
+            let checked = store.crash(lost, &durable, rng);
+            self.note(checked);
+        }
+        lost_steps
+    }
+
+    /// Returns the first step that each writer loses in a crash, and the number of lost steps.
+    fn choose_lost(&self, mut keep: impl FnMut(u64) -> u64) -> (BTreeMap<u16, u64>, u64) {
         let mut steps: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
         for write in &self.tail {
             let of_writer = steps.entry(write.writer).or_default();
@@ -122,19 +289,17 @@ impl Disk {
         let mut first_lost = BTreeMap::new();
         for (writer, steps) in steps {
             let kept = keep(steps.len() as u64).min(steps.len() as u64);
-            lost += steps.len() as u64 - kept;
-            first_lost.extend(steps.get(kept as usize).map(|step| (writer, *step)));
-        }
-        while let Some(write) = self.tail.pop_back() {
-            if first_lost.get(&write.writer).is_none_or(|first| write.step < *first) {
-                continue;
+            let Some(mut first) = steps.get(kept as usize).copied() else { continue };
+            if self.store.is_some() {
+                // A real store keeps all steps of a commit, or none.
+                let mut earlier = self.queued.iter().filter(|(step, _)| *step < first);
+                let last_kept = earlier.rfind(|(_, commit)| commit.shard.0 == writer);
+                first = last_kept.map_or(0, |(step, _)| step + 1);
             }
-            match write.before {
-                Before::Record(key, before) => drop(self.set(key, before)),
-                Before::Saved(before) => self.saved = before,
-            }
+            lost += steps.iter().filter(|step| **step >= first).count() as u64;
+            first_lost.insert(writer, first);
         }
-        lost
+        (first_lost, lost)
     }
 
     /// Returns the latest membership state, synced or not.
@@ -151,10 +316,18 @@ impl Disk {
         first.unwrap_or(&self.saved).as_deref()
     }
 
-    /// Writes the membership state as part of the current step.
-    pub(crate) fn save(&mut self, saved: Arc<PersistentState>) {
+    /// Writes the membership state in a step and a commit of its own, and returns that step.
+    pub(crate) fn save(&mut self, saved: Arc<PersistentState>) -> u64 {
+        let step = self.begin_step();
+        let value = self.store.as_ref().map(|_| encode_membership(&saved));
+        let write =
+            |value| commit::Write::new(Bytes::from_static(storage::MEMBERSHIP), Some(value));
+        let writes = Vec::from_iter(value.map(write));
+        self.queue(Commit { shard: ShardId(MEMBERSHIP), step, writes, dead_bytes: 0 });
+
         let before = Before::Saved(self.saved.replace(saved));
-        self.tail.push_back(Write { step: self.step, writer: MEMBERSHIP, before });
+        self.tail.push_back(Write { step, writer: MEMBERSHIP, before });
+        step
     }
 
     pub(crate) fn records(&self) -> &BTreeMap<RecordKey, Stored> {
@@ -189,10 +362,12 @@ impl Disk {
         !self.tail.iter().any(|write| matches!(&write.before, Before::Record(of, _) if of == key))
     }
 
-    /// Corrupts a record, so that it reads as a checksum failure.
-    pub(crate) fn corrupt(&mut self, key: &RecordKey) {
-        if let Some(stored) = self.records.get_mut(key) {
+    /// Corrupts a synced record, so that it reads as a checksum failure.
+    pub(crate) fn corrupt(&mut self, key: &RecordKey, rng: &mut Rng) {
+        // Another flip could undo the first.
+        if let Some(stored @ Stored::Found(_)) = self.records.get_mut(key) {
             *stored = Stored::Corrupt;
+            self.store.iter_mut().for_each(|store| store.corrupt(key, rng));
         }
     }
 
@@ -259,15 +434,16 @@ mod tests {
         let mut disk = Disk::default();
         let keys = [key(0, "a"), key(1, "b"), key(0, "c"), key(1, "d")];
         write(&mut disk, 0, &keys[0]);
-        disk.sync(1);
+        let rng = &mut Rng::of(0, 0);
+        disk.sync(1, rng);
         (1..4).for_each(|at| write(&mut disk, (at % 2) as u16, &keys[at]));
         assert_eq!(disk.durable(&keys[2]), &Stored::Absent);
         assert!(disk.written().map(|(key, _, _)| key).eq([&keys[3]]));
         let mut restored = disk.clone();
-        assert_eq!(restored.crash(|steps| steps), 0);
+        assert_eq!(restored.crash(|steps| steps, rng), 0);
         assert_eq!(restored.records().len(), 4);
         // Shard 0 has one unsynced step, and shard 1 has two.
-        assert_eq!(disk.crash(|steps| steps - 1), 2);
+        assert_eq!(disk.crash(|steps| steps - 1, rng), 2);
         assert_eq!(disk.records().keys().collect::<Vec<_>>(), [&keys[0], &keys[1]]);
         assert!(!disk.has_tail());
     }

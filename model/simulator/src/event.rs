@@ -2,8 +2,9 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
+use cartwheel_driver::storage::Loaded;
 use cartwheel_protocol::{
-    Message, Timer,
+    Message,
     id::NodeId,
     key::RecordKey,
     membership::{Evidence, MemberTimer, Stamped},
@@ -16,12 +17,14 @@ pub(crate) enum Event {
     /// A message arrives. It is *stale* if a partition, a pause or the adversary has held it back,
     /// or if it delivers the copies that such a message asked for.
     Envelope { to: usize, from: NodeId, envelope: Envelope, is_stale: bool },
-    /// A shard's timer fires, unless it was reset or cancelled after event number `set`.
-    Timer { of: Run, shard: u16, timer: Timer, set: u64 },
     /// A membership timer fires, unless it was reset after event number `set`.
     MemberTimer { of: Run, timer: MemberTimer, set: u64 },
-    /// A shard's request queue is due, unless a turn has since been scheduled for another time.
+    /// A shard takes a turn, unless one has since been scheduled for another time.
     Turn { of: Run, shard: u16, due_us: u64 },
+    /// A shard's prefetch reads its record.
+    Read { of: Run, shard: u16, key: Box<RecordKey> },
+    /// The result of a prefetch reaches its shard.
+    Fetched { of: Run, shard: u16, key: Box<RecordKey>, read: Option<Box<Loaded>> },
     /// All writes up to this step are on disk.
     Synced { of: Run, step: u64 },
     /// A node tries to connect to a peer.
@@ -80,7 +83,7 @@ pub(crate) struct Run {
 /// The event queue, ordered by time and then by insertion.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Events {
-    /// One heap for shard timers (index 1) and one for all other events. Timers are numerous and
+    /// One heap for shards' turns (index 1) and one for all other events. Turns are numerous and
     /// far in the future, so they would slow down every message in a shared heap.
     queues: [BinaryHeap<Reverse<Entry>>; 2],
     /// A slab of the queued events, which are too large to move around in the heaps.
@@ -103,7 +106,9 @@ impl Event {
         match self {
             Self::Envelope { to, envelope: Envelope::Shard(_), .. } => (Some(*to), 0),
             Self::Envelope { to, envelope: Envelope::Member(_), .. } => (Some(*to), 1),
-            Self::Timer { of, .. } | Self::Turn { of, .. } => (Some(of.host), 2),
+            Self::Turn { of, .. } | Self::Read { of, .. } | Self::Fetched { of, .. } => {
+                (Some(of.host), 2)
+            }
             Self::MemberTimer { of, .. } => (Some(of.host), 3),
             Self::Synced { of, .. } => (Some(of.host), 4),
             Self::Dial { of, .. } => (Some(of.host), 5),
@@ -124,13 +129,9 @@ impl Events {
             self.slab.push(None);
             self.slab.len() as u32 - 1
         });
-        let is_timer = matches!(event, Event::Timer { .. });
+        let is_turn = matches!(event, Event::Turn { .. });
         self.slab[index as usize] = Some(event);
-        self.queues[usize::from(is_timer)].push(Reverse(Entry {
-            at_us,
-            number: self.added,
-            index,
-        }));
+        self.queues[usize::from(is_turn)].push(Reverse(Entry { at_us, number: self.added, index }));
         self.added
     }
 
@@ -141,8 +142,8 @@ impl Events {
 
     /// Pops the next event due at or before `until_us`, with its time.
     pub(crate) fn next_until(&mut self, until_us: u64) -> Option<(u64, Event)> {
-        let [others, timers] = &mut self.queues;
-        let queue = if others.peek() > timers.peek() { others } else { timers };
+        let [others, turns] = &mut self.queues;
+        let queue = if others.peek() > turns.peek() { others } else { turns };
         let Reverse(next) = queue.peek()?;
         if next.at_us > until_us {
             return None;

@@ -5,14 +5,14 @@ use std::{
     sync::Arc,
 };
 
+use cartwheel_driver::shard::{self as driver, Usage};
 use cartwheel_properties::claims::{HintReceipts, SloppyReads, stages_own_forget};
 use cartwheel_protocol::{
-    FreeSpace, ReapRun, Replica, Stopwatch, SyncToken, Timer, TreeId,
+    FreeSpace, Message, ReapRun, Replica, SyncToken, Timer, TreeId,
     bucket::{Bucket, Spread},
     id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
     membership::{ClusterClock, Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
-    queue::RequestQueue,
     request::Request,
     ring::{Command, Member},
     shard_of,
@@ -22,6 +22,7 @@ use cartwheel_protocol::{
 use crate::{
     disk::Disk,
     event::{Event, Run},
+    settings::Settings,
 };
 
 /// A simulated machine. It runs one node at a time, and gets a new node id when its disk is lost.
@@ -84,8 +85,8 @@ pub(crate) struct Process {
     /// The nodes that this process suspected when it last began a ballot.
     pub(crate) suspected_at_ballot: Vec<NodeId>,
     pub(crate) shards: Vec<Shard>,
-    /// The sync tokens that wait for an fsync, in step order.
-    pub(crate) pending_syncs: VecDeque<(u64, PendingSync)>,
+    /// The sync tokens of membership that wait for an fsync, in step order.
+    pub(crate) member_syncs: VecDeque<(u64, MemberSyncToken)>,
     /// The start of the running fsync, if any.
     pub(crate) syncing_since_us: Option<u64>,
     /// The time by which everything that waited for the last slow fsync has been synced.
@@ -102,16 +103,24 @@ pub(crate) struct Process {
     pub(crate) rounds: u64,
 }
 
-/// A shard and its pending timers. Each timer maps to the number of the event that will fire it.
+/// A shard with its inbox, and what the checks know of it.
 #[derive(Clone, Debug)]
 pub(crate) struct Shard {
-    pub(crate) replica: Replica,
-    /// The request queue. It identifies a client by the number of its request.
-    pub(crate) queue: RequestQueue<u64>,
-    /// The time of the queue's next scheduled turn, in microseconds.
+    /// The driver, except during its turn. It identifies a client by the number of its request.
+    pub(crate) driver: Option<Box<driver::Shard<u64>>>,
+    pub(crate) inbox: VecDeque<driver::Event<u64>>,
+    /// The time of the next scheduled turn, in microseconds.
     pub(crate) next_turn_us: Option<u64>,
-    pub(crate) stopwatch: Stopwatch,
+    /// The number of prefetches whose results have yet to reach the inbox.
+    pub(crate) prefetches: usize,
+    /// The memory that the driver has last reported.
+    pub(crate) usage: Usage,
+    /// The timers that the replica has set, each with its time in microseconds.
     pub(crate) timers: BTreeMap<Timer, u64>,
+    /// The fsyncs that the replica waits for, each with the disk's step that has asked for it.
+    pub(crate) syncs: VecDeque<(u64, SyncToken)>,
+    /// The stale messages that the replica has yet to get, if the cost of transfers is checked.
+    pub(crate) stale: Vec<Message>,
     /// The shard's current view.
     pub(crate) view: Option<Arc<View>>,
     /// The cluster's time as the shard was last given it, in milliseconds.
@@ -126,11 +135,30 @@ pub(crate) struct Shard {
     pub(crate) receipts: HintReceipts,
 }
 
-/// A sync token that waits for an fsync.
-#[derive(Clone, Debug)]
-pub(crate) enum PendingSync {
-    Shard(u16, SyncToken),
-    Member(MemberSyncToken),
+impl Shard {
+    pub(crate) fn new(driver: driver::Shard<u64>) -> Self {
+        Self {
+            driver: Some(Box::new(driver)),
+            inbox: VecDeque::new(),
+            next_turn_us: None,
+            prefetches: 0,
+            usage: Usage::default(),
+            timers: BTreeMap::new(),
+            syncs: VecDeque::new(),
+            stale: Vec::new(),
+            view: None,
+            time_ms: 0,
+            caught_up: None,
+            equal: BTreeSet::new(),
+            reads: SloppyReads::default(),
+            receipts: HintReceipts::default(),
+        }
+    }
+
+    /// Returns the replica, between two turns.
+    pub(crate) fn replica(&self) -> &Replica {
+        self.driver.as_ref().expect("the shard is not in a turn").replica()
+    }
 }
 
 /// A pending client write that an owner coordinates.
@@ -174,7 +202,7 @@ impl Write {
 }
 
 impl Host {
-    pub(crate) fn new(member: Member, zone: usize, shards: u16) -> Self {
+    pub(crate) fn new(member: Member, zone: usize, settings: &Settings) -> Self {
         Self {
             member,
             zone,
@@ -184,7 +212,7 @@ impl Host {
             joins: None,
             seeds: Vec::new(),
             adopted: None,
-            disk: Disk::default(),
+            disk: Disk::new(settings.driver.store.as_ref()),
             copy: None,
             process: None,
             deferred: None,
@@ -193,7 +221,7 @@ impl Host {
             awaits_upgrade: false,
             is_hung: false,
             clock_ms: 0,
-            shards,
+            shards: settings.shards,
         }
     }
 

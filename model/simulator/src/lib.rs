@@ -1,9 +1,9 @@
 //! Deterministic simulation of whole clusters in virtual time.
 //!
 //! A [`Cluster`] is a single value that holds every node's disk, each running node's
-//! [`Membership`], its shards' [`Replica`]s and request queues, the network, and one event queue.
-//! It uses no threads, clocks or sockets, and time jumps from one event to the next. All decisions
-//! are made by the same protocol core that real nodes run; this crate only executes its effects.
+//! [`Membership`] and [`Shard`]s, the network, and one event queue. It uses no threads, clocks or
+//! sockets, and time jumps from one event to the next. All decisions are made by the same protocol
+//! core and driver that real nodes run; this crate only supplies their I/O.
 //!
 //! Scenarios, shrinking and the `simulate` command are in `cartwheel-scenarios`.
 //!
@@ -33,6 +33,10 @@
 //! step that makes them. The simulation stops at the first [violation](Cluster::violation), and
 //! [`Cluster::unsettled`] lists the work that is still pending after the faults have ended.
 //!
+//! A disk holds typed records. With [`StoreSettings`], it is the *oracle* of a real store: every
+//! read and write also goes through the driver's cache, rows and chunks, and the answers must be
+//! equal. So must what recovery finds after a power loss at any point of a commit.
+//!
 //! # Debugging
 //!
 //! [`Cluster::watch`] traces one entry of one key: which nodes stored it, when it became durable,
@@ -40,13 +44,14 @@
 //! step through [`scripted`].
 //!
 //! [`Membership`]: cartwheel_protocol::membership::Membership
-//! [`Replica`]: cartwheel_protocol::Replica
+//! [`Shard`]: cartwheel_driver::shard::Shard
 
 mod cluster;
 mod disk;
 mod event;
 mod host;
 mod settings;
+mod store;
 
 pub use cartwheel_properties::{Behaviour, Property, Share, Violation, panics};
 pub use cluster::{
@@ -57,4 +62,6 @@ pub use cluster::{
 };
 pub use event::RequestOutcome;
 pub use host::with_node_names;
-pub use settings::{Adversary, DiskSpeed, Neighbours, Network, Settings, Span};
+pub use settings::{
+    Adversary, DiskSpeed, DriverSettings, Neighbours, Network, Settings, Span, StoreSettings,
+};

@@ -2,6 +2,7 @@
 
 use std::{fmt, num::NonZeroU64};
 
+use cartwheel_driver::Limits;
 use cartwheel_environment::{ZoneLatency, rng::Rng};
 use cartwheel_protocol::{
     Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
@@ -53,6 +54,83 @@ pub struct DiskSpeed {
     pub slow_ppm: u64,
     /// The latency of a slow fsync, in microseconds.
     pub slow_us: Span,
+}
+
+/// The turns of the shards. By default, each event gets a turn at once, and each step a commit.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DriverSettings {
+    /// See [`Limits::turn_inputs`].
+    pub turn_inputs: usize,
+    /// See [`Limits::turn_bytes`].
+    pub turn_bytes: usize,
+    /// The time for which requests, messages and completed fsyncs gather in an inbox before a turn,
+    /// in microseconds.
+    pub turn_delay_us: u64,
+    /// The pause after each page that a shard has served, in microseconds.
+    pub page_pause_us: u64,
+    /// The real store on each disk, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<StoreSettings>,
+}
+
+/// A real store, with sizes that small carts exceed.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct StoreSettings {
+    /// See [`Limits::cache_bytes`].
+    pub cache_bytes: u64,
+    /// See [`Limits::min_cached_records`].
+    pub min_cached_records: u64,
+    /// See [`Limits::min_split_bytes`].
+    pub min_split_bytes: usize,
+    /// The time before which no cart may have two rows, as before an upgrade, in microseconds.
+    pub heads_from_us: u64,
+    /// Whether entries have sled's tags instead of fjall's.
+    pub is_sled: bool,
+    /// The size of a chunk, in bytes. Values of twice that size are chunked.
+    pub chunk_bytes: usize,
+    /// The number of chunks in a batch.
+    pub batch_chunks: usize,
+    /// The longest time before a prefetch reads, and again until it is done, in microseconds. With
+    /// zero, reads are never slow, and nothing is prefetched.
+    pub prefetch_us: u64,
+    /// See [`Limits::max_reads`].
+    pub max_reads: usize,
+    /// See [`Limits::max_waiting_inputs`].
+    pub max_waiting_inputs: usize,
+}
+
+impl Default for DriverSettings {
+    fn default() -> Self {
+        let turn_inputs = Limits::default().turn_inputs;
+        Self { turn_inputs, turn_bytes: 0, turn_delay_us: 0, page_pause_us: 0, store: None }
+    }
+}
+
+impl DriverSettings {
+    /// Whether inputs may wait in a shard, or be shed there, although no fault is active.
+    pub fn has_delays(&self) -> bool {
+        self.turn_delay_us + self.page_pause_us + self.prefetch_us() > 0
+    }
+
+    pub(crate) fn prefetch_us(&self) -> u64 {
+        self.store.map_or(0, |store| store.prefetch_us)
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        let Self { turn_inputs, turn_bytes, .. } = *self;
+        let limits = Limits { turn_inputs, turn_bytes, cache_bytes: 0, ..Limits::default() };
+        let Some(store) = self.store else { return limits };
+        Limits {
+            cache_bytes: store.cache_bytes,
+            min_cached_records: store.min_cached_records,
+            min_split_bytes: store.min_split_bytes,
+            max_reads: store.max_reads,
+            max_waiting_inputs: store.max_waiting_inputs,
+            ..limits
+        }
+    }
 }
 
 /// The faults that the adversary injects; none by default. Probabilities are in parts per million.
@@ -191,6 +269,8 @@ pub struct Settings {
     pub zone_latency: ZoneLatency,
     /// The disks' latency.
     pub disk: DiskSpeed,
+    /// The shards' turns and stores.
+    pub driver: DriverSettings,
     /// Faults that are targeted at steps of the protocol.
     pub adversary: Option<Adversary>,
     /// Load from outside the workload.
@@ -267,6 +347,7 @@ impl Settings {
             network: Network::SOUND,
             zone_latency: ZoneLatency::default(),
             disk: DiskSpeed::SOUND,
+            driver: DriverSettings::default(),
             adversary: None,
             neighbours: None,
             cold_values_per_s: 0,

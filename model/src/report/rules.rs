@@ -49,6 +49,7 @@ pub const RULES: &[Rule] = &[
     rule("L3", "a change finishes only when the new owners have caught up"),
     rule("L4", "a sloppy request keeps the view in which it began"),
     rule("L5", "a vanished successor evicts nobody"),
+    rule("R4", "a store reads what was written, and inputs come when they are due"),
     rule("O2", "a hot key or an unreachable quorum queues by itself"),
     rule("O3", "a client fails over, but never multiplies an overload"),
     rule("E1", "a key expires only if it was idle for its bucket's period"),
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     const DESIGNED: &str = "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 C2 C3 \
-         D1 Q1 Q2 Q3 Q4 H1 H2 H3 H4 B1 F1 T1 W1 L0 L1 L2 L3 L4 L5 O2 O3 E1 U1";
+         D1 Q1 Q2 Q3 Q4 H1 H2 H3 H4 B1 F1 T1 W1 L0 L1 L2 L3 L4 L5 R4 O2 O3 E1 U1";
 
     #[test]
     fn every_rule_and_every_mutant_is_in_the_table() {

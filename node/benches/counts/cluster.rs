@@ -8,10 +8,8 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_node::{
-    SteppedShard,
-    engine::{Batch, Engine, EngineError, Layer, MemoryEngine},
-};
+use cartwheel_driver::shard::ManualShard;
+use cartwheel_node::engine::{Batch, Engine, EngineError, EngineReader, Layer, MemoryEngine};
 use cartwheel_protocol::{
     Message, Report,
     bucket::Bucket,
@@ -34,9 +32,11 @@ const TICK: Duration = Duration::from_millis(1);
 /// The number of ticks within which background work must end.
 const MAX_TICKS: usize = 60_000;
 
+type Node = ManualShard<EngineReader>;
+
 /// Nodes with one shard each. Their clocks stand still during requests, so no timer fires.
 pub(crate) struct Cluster {
-    nodes: Vec<SteppedShard>,
+    nodes: Vec<Node>,
     view: Arc<View>,
     /// The number of records that all nodes have deleted.
     deleted: Arc<AtomicUsize>,
@@ -59,7 +59,8 @@ impl Cluster {
         let deleted = Arc::default();
         let mut cluster = Self { nodes: Vec::new(), view, deleted, repeats_next_message: false };
         (0..NODES).for_each(|_| cluster.start_node());
-        cluster.tick_until("building trees", |nodes| nodes.iter().all(SteppedShard::has_trees));
+        let has_trees = |node: &Node| node.replica().trees_left() == 0;
+        cluster.tick_until("building trees", |nodes| nodes.iter().all(has_trees));
         cluster
     }
 
@@ -67,9 +68,9 @@ impl Cluster {
     /// response, which is never a refusal.
     pub(crate) fn call(&mut self, node: usize, request: &[u8]) -> Vec<u8> {
         let request = format::decode_request(request).expect("a valid request");
-        let mut reply = self.nodes[node].queue(request);
+        let client = self.nodes[node].queue(request);
         self.run_until_idle();
-        let response = reply.try_recv().expect("a request needs no timer").response;
+        let response = self.nodes[node].take_response(client).expect("a request needs no timer");
         assert!(!matches!(response, Response::Refused(_)), "{response}");
         OPERATIONS.add(1);
         format::encode_response(&response)
@@ -101,7 +102,8 @@ impl Cluster {
 
     fn start_node(&mut self) {
         let engine = CountingEngine { memory: MemoryEngine::new(), deleted: self.deleted.clone() };
-        self.nodes.push(SteppedShard::new(id(self.nodes.len()), Arc::new(engine), &self.view));
+        let engine = EngineReader::new(Arc::new(engine));
+        self.nodes.push(Node::new(id(self.nodes.len()), engine, &self.view));
     }
 
     fn adopt(&mut self, view: Arc<View>) {
@@ -109,7 +111,7 @@ impl Cluster {
         self.view = view;
     }
 
-    fn tick_until(&mut self, work: &str, mut is_done: impl FnMut(&mut [SteppedShard]) -> bool) {
+    fn tick_until(&mut self, work: &str, mut is_done: impl FnMut(&mut [Node]) -> bool) {
         for _ in 0..MAX_TICKS {
             self.run_until_idle();
             if is_done(&mut self.nodes) {
@@ -127,7 +129,9 @@ impl Cluster {
             is_busy = false;
             for from in 0..self.nodes.len() {
                 self.nodes[from].turn();
-                is_busy |= self.nodes[from].commit();
+                let committed =
+                    self.nodes[from].commit(|reader, batch| reader.engine.commit(batch));
+                is_busy |= committed.expect("a commit in memory");
                 while let Some((to, message)) = self.nodes[from].take_message() {
                     is_busy = true;
                     self.send(id(from), to, &message);
@@ -139,7 +143,7 @@ impl Cluster {
         }
     }
 
-    fn send(&self, from: NodeId, to: NodeId, message: &Message) {
+    fn send(&mut self, from: NodeId, to: NodeId, message: &Message) {
         let bytes = format::encode_message(message);
         MESSAGES.add(1);
         BYTES_SENT.add(bytes.len());

@@ -1,8 +1,8 @@
 //! Counts per operation that do not depend on the machine: allocations, bytes and messages.
 //!
 //! Real shards run on one thread, from the decoding of a request to the encoding of its response,
-//! with their queues, caches, commits and encoded messages. The network thread and the disk engines
-//! are left out, because their work depends on timing.
+//! with their queues, caches, commits and encoded messages. The threads, their inboxes and the
+//! disk engines are left out, because their work depends on timing.
 //!
 //! `cargo bench` reports the counts through criterion. `cargo test --bench counts` is the gate: it
 //! compares them with `baseline.txt`, which `UPDATE_GOLDENFILES=1` regenerates.

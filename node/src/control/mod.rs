@@ -31,6 +31,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use cartwheel_driver::storage::{MEMBERSHIP, encode_membership};
 use cartwheel_protocol::{
     Input, Report,
     id::{AddId, NodeId},
@@ -435,7 +436,7 @@ impl Control {
     }
 
     fn save(&mut self, saved: &PersistentState, token: MemberSyncToken) {
-        self.commit(metadata::write(saved));
+        self.commit((Bytes::from_static(MEMBERSHIP), Some(encode_membership(saved))));
         self.pending_syncs.push_back((self.parts.writer.step, token));
     }
 

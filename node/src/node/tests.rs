@@ -438,7 +438,7 @@ async fn backup_starts_the_repair_of_a_corrupt_record() {
 
     let place = view.place(cart());
     let mut batch = Batch::new();
-    batch.write(crate::store::engine_key(&place), Some("corrupt".into()));
+    batch.write(cartwheel_driver::storage::engine_key(&place), Some("corrupt".into()));
     node.engine.memory.commit(batch).unwrap();
     let query =
         CopyQuery { partition: place.partition, bucket: None, after: None, with_values: true };

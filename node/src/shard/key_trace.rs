@@ -21,9 +21,9 @@ use std::{
 
 use cartwheel_protocol::{
     Input,
-    key::RecordKey,
+    key::{Partition, RecordKey},
     object::Entry,
-    record::{Record, Stored},
+    record::{Record, Storage, Stored},
     vector_clock::Dot,
 };
 
@@ -43,6 +43,32 @@ pub(crate) struct KeyTrace {
     bytes: u64,
     /// The formatted input of the current step.
     cause: String,
+}
+
+/// A storage whose writes are traced.
+pub(super) struct Traced<'a, S> {
+    trace: &'a mut KeyTrace,
+    storage: &'a mut S,
+}
+
+impl<S: Storage> Storage for Traced<'_, S> {
+    fn read(&self, key: &RecordKey) -> Stored {
+        self.storage.read(key)
+    }
+
+    fn write(&mut self, key: RecordKey, record: Option<Record>) {
+        self.trace.wrote(&key, &self.storage.read(&key), record.as_ref());
+        self.storage.write(key, record);
+    }
+
+    fn scan(
+        &self,
+        from: &RecordKey,
+        until: Option<Partition>,
+        limit: usize,
+    ) -> Vec<(RecordKey, Stored)> {
+        self.storage.scan(from, until, limit)
+    }
 }
 
 /// A writer that fails at a byte limit, so that the remaining text is never formatted.
@@ -71,15 +97,21 @@ impl KeyTrace {
         Ok(Self { path, file, bytes, cause: String::new() })
     }
 
+    /// Returns `storage` for the step that handles `input`.
+    pub(super) fn around<'a, S>(&'a mut self, storage: &'a mut S, input: &Input) -> Traced<'a, S> {
+        self.begin(input);
+        Traced { trace: self, storage }
+    }
+
     /// Records `input` as the cause of the writes that follow.
-    pub(crate) fn begin(&mut self, input: &Input) {
+    fn begin(&mut self, input: &Input) {
         self.cause.clear();
         // An error only means that the text was truncated.
         let _ = write!(Truncated(&mut self.cause, MAX_CAUSE), "{input}");
     }
 
     /// Logs the entries that a write added or removed. An I/O error only causes a warning.
-    pub(crate) fn wrote(&mut self, key: &RecordKey, before: &Stored, after: Option<&Record>) {
+    fn wrote(&mut self, key: &RecordKey, before: &Stored, after: Option<&Record>) {
         let before = match before {
             Stored::Found(record) => record.object.entries(),
             Stored::Absent | Stored::Corrupt => &[],

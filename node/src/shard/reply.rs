@@ -9,9 +9,9 @@ use crate::load::memory::{Memory, Reservation};
 
 /// A response with its memory reservation, which is held until the response has been sent.
 #[derive(Debug)]
-pub struct Reply {
+pub(crate) struct Reply {
     /// The response.
-    pub response: Response,
+    pub(crate) response: Response,
     pub(crate) memory: Option<Reservation>,
 }
 

@@ -17,13 +17,14 @@ use cartwheel_protocol::{
     key::{Partition, Partitions},
     limits::MAX_KEY,
     request::{Operation, Refusal, Request, Response},
+    shard_of,
     view::View,
 };
 use cartwheel_rpc::copies::CopyError;
 use metrics::{Counter, counter};
 use tokio::sync::oneshot;
 
-use super::{Call, Inbox, Refused, Reply, ShardEvent, shard_of};
+use super::{Call, Inbox, Refused, Reply, ShardEvent};
 use crate::{
     load::{
         memory::Memory,
@@ -295,7 +296,7 @@ impl Router {
     }
 
     fn shard(&self, partition: Partition) -> usize {
-        usize::from(shard_of(partition, self.inboxes.len() as u16).0)
+        usize::from(shard_of(partition, self.inboxes.len() as u16))
     }
 
     /// The node's wall clock.

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
-use cartwheel_protocol::Freed;
+use cartwheel_driver::shard::Shard;
+use cartwheel_protocol::{Freed, Replica};
 use cartwheel_rpc::reaping::Freed as Seen;
 
 use super::Exchanges;
@@ -45,6 +46,33 @@ pub(crate) struct FreedCounts {
     cancelled: AtomicU64,
     clock_entries: AtomicU64,
     bytes: AtomicU64,
+}
+
+impl ShardStatus {
+    /// Publishes the state of a shard after its turn.
+    pub(super) fn publish<C>(&self, shard: &Shard<C>) {
+        let replica = shard.replica();
+        self.pending.store(replica.pending(), Ordering::Relaxed);
+        self.shared_additions.store(shard.shared_additions(), Ordering::Relaxed);
+        self.catching_up.store(replica.catching_up(), Ordering::Relaxed);
+        self.exchanges.building(replica.trees_left());
+        if let Some(permille) = replica.reaped_permille() {
+            self.reap_permille.store(permille, Ordering::Relaxed);
+        }
+        self.publish_hints(replica);
+        self.unrepaired.store(replica.unrepaired(), Ordering::Relaxed);
+        let is_scanning = replica.is_scanning_for_corruption();
+        self.is_scanning_for_corruption.store(is_scanning, Ordering::Relaxed);
+        self.unsynced.store(shard.unsynced(), Ordering::Relaxed);
+        self.clock_entries.store(shard.storage().clock_entries(), Ordering::Relaxed);
+        self.step.store(shard.storage().step() - 1, Ordering::Relaxed);
+    }
+
+    pub(super) fn publish_hints(&self, replica: &Replica) {
+        self.hints.store(replica.hints() as u64, Ordering::Relaxed);
+        // Release ordering: a thread that sees the count as complete also sees its result.
+        self.is_counting_hints.store(replica.is_counting_hints(), Ordering::Release);
+    }
 }
 
 impl FreedCounts {

@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use cartwheel_driver::storage::{engine_key, rows::Rows};
 use cartwheel_protocol::{
     bucket::BucketName,
     id::NodeId,
@@ -21,7 +22,6 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::{engine_key, rows::Rows};
 use crate::engine::{Engine, EngineError};
 
 /// The number of values of the hash bits that order a bucket's keys.

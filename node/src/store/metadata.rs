@@ -4,18 +4,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use cartwheel_driver::storage::{MEMBERSHIP, encode_membership};
 use cartwheel_protocol::{
     format::{self, DecodeError},
     membership::{LastSeenIncarnation, PersistentState},
 };
 
-use crate::{
-    committer::COMMITS,
-    engine::{Batch, Engine, EngineError, checksum},
-};
+use crate::engine::{Batch, Engine, EngineError, checksum};
 
-/// Key of the membership state. It sorts after the commit count and before the records.
-const KEY: &[u8] = &[1];
 /// Key of this store's incarnations.
 const OWN_INCARNATIONS: &[u8] = &[2];
 /// Key of the last seen incarnations of other nodes.
@@ -25,16 +21,14 @@ const REAP_DUE: &[u8] = &[3, 0];
 /// Key of the time of the last complete reap run.
 const REAP_COMPLETED: &[u8] = &[3, 1];
 
-const _: () = assert!(KEY[0] > COMMITS[0], "metadata must sort after the commit count");
-
 /// Reads the persistent membership state; `None` if the store never had a view.
 ///
 /// # Errors
 /// Fails if the read fails, or if the value is corrupt or has another format.
 pub(crate) fn read_membership(engine: &dyn Engine) -> Result<Option<PersistentState>, EngineError> {
-    let Some(sealed) = engine.read(KEY)? else { return Ok(None) };
+    let Some(sealed) = engine.read(MEMBERSHIP)? else { return Ok(None) };
     let corrupt = |why: String| EngineError::Corrupt(format!("the node's view: {why}"));
-    let bytes = checksum::open(KEY, &sealed).map_err(|error| corrupt(error.to_string()))?;
+    let bytes = checksum::open(MEMBERSHIP, &sealed).map_err(|error| corrupt(error.to_string()))?;
     match format::decode_persistent_state(&bytes) {
         Ok(saved) => Ok(Some(saved)),
         Err(format @ DecodeError::Format(_)) => {
@@ -54,15 +48,8 @@ pub(crate) fn write_membership(
     saved: Option<&PersistentState>,
 ) -> Result<(), EngineError> {
     let mut batch = Batch::new();
-    let (key, value) = saved.map_or((Bytes::from_static(KEY), None), write);
-    batch.write(key, value);
+    batch.write(Bytes::from_static(MEMBERSHIP), saved.map(encode_membership));
     engine.commit(batch)
-}
-
-/// Returns the engine write that persists the membership state.
-pub(crate) fn write(saved: &PersistentState) -> (Bytes, Option<Bytes>) {
-    let sealed = checksum::seal(KEY, &format::encode_persistent_state(saved));
-    (Bytes::from_static(KEY), Some(sealed))
 }
 
 /// Reads this store's incarnations, each with its listen address. A new store has none.
@@ -196,10 +183,10 @@ mod tests {
         let saved = PersistentState::new(view);
         write_membership(&engine, Some(&saved)).expect("it is written");
         assert_eq!(read_membership(&engine).expect("the engine reads"), Some(saved));
-        let mut bytes = engine.read(KEY).expect("it reads").expect("it is there").to_vec();
+        let mut bytes = engine.read(MEMBERSHIP).expect("it reads").expect("it is there").to_vec();
         bytes[20] ^= 1;
         let mut batch = Batch::new();
-        batch.write(Bytes::from_static(KEY), Some(bytes.into()));
+        batch.write(Bytes::from_static(MEMBERSHIP), Some(bytes.into()));
         engine.commit(batch).expect("it is written");
         let error = read_membership(&engine).expect_err("it is corrupt").to_string();
         assert!(error.contains("the node's view"), "{error}");
@@ -209,7 +196,7 @@ mod tests {
     fn newer_format_is_not_corruption() {
         let engine = MemoryEngine::new();
         let mut batch = Batch::new();
-        batch.write(Bytes::from_static(KEY), Some(checksum::seal(KEY, &[99, 0, 0])));
+        batch.write(Bytes::from_static(MEMBERSHIP), Some(checksum::seal(MEMBERSHIP, &[99, 0, 0])));
         engine.commit(batch).expect("it is written");
         assert!(matches!(read_membership(&engine), Err(EngineError::Format(_))));
     }

@@ -2,7 +2,8 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use cartwheel_node::SteppedShard;
+use cartwheel_driver::shard::ManualShard;
+use cartwheel_node::engine::{Engine, EngineReader};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::{AddId, NodeId, Zone},
@@ -15,27 +16,33 @@ use cartwheel_protocol::{
 
 use crate::{on_each_engine, open};
 
-pub(crate) const NODE: NodeId = NodeId(1);
+const NODE: NodeId = NodeId(1);
 /// The size of an item's attributes. Every third or fourth addition rewrites the base.
 const ATTRIBUTE_BYTES: usize = 700;
 /// Enough additions for the base to be split into chunks.
 pub(crate) const ADDITIONS: u64 = 110;
 
-pub(crate) fn view() -> Arc<View> {
+/// Starts the only node of a cluster on an engine.
+pub(crate) fn start(engine: Arc<dyn Engine>) -> ManualShard<EngineReader> {
     let zone = Zone("z1".into());
     let member = Member { id: NODE, name: "n1".into(), address: "n1:1".into(), zone, weight: 1 };
     let layout = Layout::form([member], Partitions::DEFAULT, Bucket::built_in());
-    Arc::new(View::new(Arc::new(layout.unwrap())))
+    let view = Arc::new(View::new(Arc::new(layout.unwrap())));
+    ManualShard::new(NODE, EngineReader::new(engine), &view)
 }
 
-pub(crate) fn call(shard: &mut SteppedShard, cart: &str, operation: Operation) -> Response {
+pub(crate) fn call(
+    shard: &mut ManualShard<EngineReader>,
+    cart: &str,
+    operation: Operation,
+) -> Response {
     let key = Key::new(BucketName::new("carts").unwrap(), cart.as_bytes());
     let request = Request { key, operation, quorum: Some(1), strict: false, timeout_ms: 1_000 };
-    let mut reply = shard.queue(request);
+    let client = shard.queue(request);
     shard.turn();
-    shard.commit();
+    shard.commit(|reader, batch| reader.engine.commit(batch)).unwrap();
     shard.turn();
-    reply.try_recv().unwrap().response
+    shard.take_response(client).unwrap()
 }
 
 pub(crate) fn additions(numbers: RangeInclusive<u64>) -> Operation {
@@ -51,10 +58,7 @@ pub(crate) fn additions(numbers: RangeInclusive<u64>) -> Operation {
 #[ignore = "slow: recovers each engine forty times"]
 fn large_cart_keeps_every_acknowledged_addition() {
     on_each_engine(|disks, kind| {
-        let start = |disk| {
-            let engine = open(kind, &disks.dir(disk).join("store")).unwrap();
-            SteppedShard::new(NODE, engine, &view())
-        };
+        let start = |disk| start(open(kind, &disks.dir(disk).join("store")).unwrap());
         disks.format("before");
         let mut shard = start("before");
 

@@ -12,10 +12,11 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
+use cartwheel_driver::commit::Overlay;
 use cartwheel_node::{
     EngineKind,
-    committer::{CommitSender, Committer, Config, Overlay, ShardId, Watermarks, Write},
-    engine::{self, Engine, Options, Replaced, Unreadable, checksum},
+    committer::{CommitSender, Committer, Config, ShardId, Watermarks, Write},
+    engine::{self, Engine, EngineReader, Options, Replaced, Unreadable, checksum},
 };
 
 use crate::{disk::LossyDisks, random::Random};
@@ -73,12 +74,12 @@ impl<'a> Lives<'a> {
         let acknowledged: Vec<u64> = thread::scope(|scope| {
             for (number, known) in self.shards.iter().enumerate() {
                 let shard = ShardId(number as u16);
-                let overlay = Overlay::new(engine.clone(), shard);
                 let writer = Writer {
                     shard,
                     step_key: step_key(shard, self.life),
                     known,
-                    overlay,
+                    engine: EngineReader::new(engine.clone()),
+                    overlay: Overlay::new(shard),
                     sender: committer.sender(),
                     random: Random::new(seed * u64::from(SHARDS) + number as u64 + 1),
                 };
@@ -189,6 +190,7 @@ struct Writer<'a> {
     shard: ShardId,
     step_key: Bytes,
     known: &'a Known,
+    engine: EngineReader,
     overlay: Overlay,
     sender: CommitSender,
     random: Random,
@@ -225,7 +227,7 @@ impl Writer<'_> {
         let fill = self.random.below(0xff) as u8;
         let value =
             (self.random.below(5) > 0).then(|| checksum::seal(&key, &vec![fill; size as usize]));
-        let old_bytes = self.overlay.read(&key).unwrap().map_or(0, |old| old.len());
+        let old_bytes = self.overlay.read(&self.engine, &key).unwrap().map_or(0, |old| old.len());
         self.overlay.write(Write { key: key.into(), value, replaced: Replaced::AtMost(old_bytes) });
     }
 }

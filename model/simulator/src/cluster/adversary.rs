@@ -5,20 +5,24 @@
 //! more frequent and injects faults inside them, like FoundationDB's `BUGGIFY` but from outside the
 //! core. It pauses while the cluster is expected to become quiet.
 
+use std::time::Duration;
+
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     FreeSpace, ReplicationPath,
     id::NodeId,
     key::RecordKey,
     membership::MemberMessage,
-    record::Stored,
+    record::{Storage, Stored},
     request::{Operation, Request},
     ring::Command,
+    shard_of,
 };
 
 use super::{Cluster, Purpose};
 use crate::{
     event::{Envelope, Event, Run, TargetedFault},
+    host::Host,
     settings::Adversary,
 };
 
@@ -267,12 +271,22 @@ impl Cluster {
         let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == key.key.bucket);
         let budget = bucket.map_or(0, |bucket| usize::from(bucket.w.min(bucket.strict_w)) - 1);
         let max_lost = budget.saturating_sub(self.adversary().map_or(0, |of| of.reserved_losses));
-        let disk = &mut self.hosts[host].disk;
+        let mut rng = self.store_rng(host);
+        let Host { disk, process: Some(process), .. } = &mut self.hosts[host] else { return false };
+        let shards = process.shards.len() as u16;
+        let index = shard_of(key.partition, shards);
+        let shard = &mut process.shards[usize::from(index)];
+        // Otherwise the record may still be in memory: in the overlay, or in a prefetch.
+        let is_idle = shard.inbox.is_empty() && shard.prefetches == 0;
         let is_on_disk = matches!(disk.record(key), Stored::Found(_)) && disk.is_synced(key);
-        if !is_on_disk || !self.ledger.maybe_lose_copy(key, host, max_lost) {
+        if !is_idle || !is_on_disk || !self.ledger.maybe_lose_copy(key, host, max_lost) {
             return false;
         }
-        disk.corrupt(key);
+        disk.corrupt(key, &mut rng);
+        // The oracle has no cache, so a scan must evict the record from the real one.
+        let (_, storage) = shard.driver.as_mut().expect("no turn is running").parts();
+        disk.access([index, shards], storage, Duration::ZERO, |it| it.scan(key, None, 1));
+        self.check_store(host);
         self.trace_entry(host, || "the record is corrupted".to_owned());
         // Access the record, so that its repair races with the write that is still in progress.
         let operation =

@@ -4,7 +4,10 @@
 //! The keys are in no history. The ledger ends its guarantees only for the entries that a removal
 //! names, so it detects the loss of any other.
 
-use std::{collections::BTreeMap, mem};
+use std::{
+    time::Duration,
+    {collections::BTreeMap, mem},
+};
 
 use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Property, Violation};
@@ -26,7 +29,7 @@ use super::{
     clocks::MAX_ERROR_MS,
     links::{Cut, Link},
 };
-use crate::{disk::ShardDisk, event::RequestOutcome, host::Process};
+use crate::{event::RequestOutcome, host::Process, store::Compared};
 
 /// The period of the expiring buckets, in milliseconds.
 const PERIOD_MS: u64 = Bucket::MIN_EXPIRE_AFTER_S as u64 * 1_000;
@@ -321,11 +324,14 @@ impl Cluster {
     fn scan(&mut self, node: NodeId, query: &CopyQuery) -> Option<CopyPage> {
         let host = self.responsive(node)?.0;
         let at = &mut self.hosts[host];
-        let replicas = &at.process.as_ref()?.shards;
-        let shards = replicas.len() as u16;
-        let shard = shard_of(query.partition, shards);
-        let disk = ShardDisk { disk: &mut at.disk, shard, shards };
-        replicas[usize::from(shard)].replica.copies(&disk, query)
+        let shards = &mut at.process.as_mut()?.shards;
+        let count = shards.len() as u16;
+        let shard = shard_of(query.partition, count);
+        let (replica, storage) = shards[usize::from(shard)].driver.as_mut()?.parts();
+        let copies = |storage: &mut Compared<'_>| replica.copies(storage, query);
+        let page = at.disk.access([shard, count], storage, Duration::ZERO, copies);
+        self.check_store(host);
+        page
     }
 
     fn responsive(&self, node: NodeId) -> Option<(usize, &Process)> {

@@ -1,11 +1,13 @@
 //! The simulated cluster and its event loop.
 //!
-//! The other modules extend [`Cluster`] by concern: `queue` and `steps` drive the core, `links`
-//! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
-//! administrative commands, `commands`, `requests`, `neighbours`, `expiry` and `upgrades` add
-//! random inputs, and `checks`, `clocks`, `quiet` and `entry_trace` observe the result.
+//! The other modules extend [`Cluster`] by concern: `calls`, `turns` and `shard_io` run the
+//! shards, `steps` runs membership and the fsyncs, `links` and `peers` model the network, `nodes`
+//! and `adversary` inject faults, `operator` runs administrative commands, `commands`, `requests`,
+//! `neighbours`, `expiry` and `upgrades` add random inputs, and `checks`, `clocks`, `quiet` and
+//! `entry_trace` observe the result.
 
 mod adversary;
+mod calls;
 mod checks;
 mod clocks;
 mod commands;
@@ -18,19 +20,22 @@ mod new_buckets;
 mod nodes;
 mod operator;
 mod peers;
-mod queue;
 mod quiet;
 mod requests;
 pub mod scripted;
+mod shard_io;
 mod stalls;
 mod steps;
+mod turns;
 mod upgrades;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
+    time::Duration,
 };
 
+use cartwheel_driver::shard::Event as ShardEvent;
 use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Behaviour, Decrees, Ledger, Share, Violation};
 use cartwheel_protocol::{
@@ -56,7 +61,7 @@ use self::{
 };
 use crate::{
     event::{Envelope, Event, Events, RequestOutcome, Run},
-    host::{Host, member},
+    host::{Host, Shard, member},
     settings::{Settings, Span},
 };
 
@@ -84,7 +89,6 @@ pub struct Cluster {
     wrong_clocks: BTreeSet<NodeId>,
     /// Queued inputs caused by the current event.
     follow_ups: VecDeque<FollowUp>,
-    effects: Vec<Effect>,
     member_effects: Vec<MemberEffect>,
     /// Request outcomes that the caller has not collected yet.
     outcomes: Vec<(u64, RequestOutcome)>,
@@ -148,7 +152,7 @@ pub struct Counts {
     pub events: u64,
     /// Messages between nodes.
     pub sent: u64,
-    /// Messages that the network lost.
+    /// Messages that the network lost, or that a shard dropped.
     pub lost: u64,
     /// Messages that arrived twice.
     pub duplicated: u64,
@@ -164,6 +168,8 @@ pub struct Counts {
     pub targeted_faults: u64,
     /// Unsynced steps lost in crashes.
     pub steps_lost: u64,
+    /// Records that shards have prefetched.
+    pub prefetches: u64,
     /// Barriers that completed and were checked against the disks.
     pub barriers: u64,
     /// Acknowledged removals of expired keys, while their run had other requests in flight (E1).
@@ -216,6 +222,7 @@ impl Counts {
             blocked: self.blocked + other.blocked,
             targeted_faults: self.targeted_faults + other.targeted_faults,
             steps_lost: self.steps_lost + other.steps_lost,
+            prefetches: self.prefetches + other.prefetches,
             barriers: self.barriers + other.barriers,
             expired_concurrently: self.expired_concurrently + other.expired_concurrently,
             shared_additions: self.shared_additions + other.shared_additions,
@@ -231,10 +238,11 @@ impl Counts {
 /// An input caused by another input, handled at the same virtual time.
 #[derive(Clone, Debug)]
 enum FollowUp {
-    Shard(usize, u16, Input),
+    /// An event that a shard handles at once.
+    Shard(usize, u16, ShardEvent<u64>),
     Member(usize, MemberInput),
-    /// The end of a turn of a shard's request queue.
-    Queue(usize, u16),
+    /// A shard has a new event in its inbox.
+    Wake(usize, u16),
 }
 
 /// The purpose of a random number, which selects an independent random stream.
@@ -253,6 +261,7 @@ pub(crate) enum Purpose {
     Period,
     Neighbours,
     Expiry,
+    Store,
 }
 
 impl Cluster {
@@ -280,11 +289,10 @@ impl Cluster {
         let view = View::new(Arc::new(layout));
         let saved = Arc::new(PersistentState::new(Arc::new(view)));
         let hosts = members.into_iter().zip(&settings.zones).map(|(member, zone)| {
-            let mut host = Host::new(member, *zone, settings.shards);
+            let mut host = Host::new(member, *zone, &settings);
             host.has_old_binary = settings.upgrades();
-            host.disk.begin_step();
-            host.disk.save(saved.clone());
-            host.disk.sync(1);
+            let step = host.disk.save(saved.clone());
+            host.disk.sync(step, &mut Self::random_at(&settings, 0, Purpose::Store, 0));
             host
         });
 
@@ -300,7 +308,6 @@ impl Cluster {
             min_age_ms: None,
             wrong_clocks: BTreeSet::new(),
             follow_ups: VecDeque::new(),
-            effects: Vec::new(),
             member_effects: Vec::new(),
             outcomes: Vec::new(),
             requests: 0,
@@ -343,6 +350,10 @@ impl Cluster {
     /// The virtual time since the cluster was bootstrapped, in microseconds.
     pub fn now_us(&self) -> u64 {
         self.now_us
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_micros(self.now_us)
     }
 
     /// Returns a running hash of all events, for checking that two runs are identical.
@@ -479,6 +490,11 @@ impl Cluster {
         Self::random_at(&self.settings, self.now_us, purpose, stream)
     }
 
+    /// Returns a generator for a host's store, which shifts no other draw.
+    fn store_rng(&self, host: usize) -> Rng {
+        Self::random_at(&self.settings, self.now_us, Purpose::Store, host as u64)
+    }
+
     pub(crate) fn random_at(settings: &Settings, at_us: u64, purpose: Purpose, stream: u64) -> Rng {
         let other = settings.forks.iter().rfind(|(from_us, _)| at_us >= *from_us);
         let seed = other.map_or(settings.seed, |(_, seed)| *seed);
@@ -499,18 +515,7 @@ impl Cluster {
             Event::Envelope { to, from, envelope: Envelope::Shard(message), .. }
                 if self.turn_away(to, from, &message) => {}
             Event::Envelope { to, from, envelope, is_stale } => {
-                self.transfers.is_delivering_stale = is_stale;
-                self.deliver(to, from, envelope);
-                self.transfers.is_delivering_stale = false;
-            }
-            Event::Timer { of, shard, timer, set } => {
-                if let Some(process) = self.process_of(of)
-                    && process.shards[usize::from(shard)].timers.get(&timer) == Some(&set)
-                {
-                    process.shards[usize::from(shard)].timers.remove(&timer);
-                    self.step_shard(of.host, shard, Input::Timeout(timer));
-                    self.maybe_plan_probe(of.host, timer);
-                }
+                self.deliver(to, from, envelope, is_stale);
             }
             Event::MemberTimer { of, timer, set } => {
                 if let Some(process) = self.process_of(of)
@@ -528,11 +533,15 @@ impl Cluster {
                 }
             }
             Event::Turn { of, shard, due_us } => {
-                if let Some(process) = self.process_of(of)
-                    && let next_us = &mut process.shards[usize::from(shard)].next_turn_us
-                    && next_us.take_if(|next_us| *next_us == due_us).is_some()
-                {
-                    self.run_queue(of.host, shard);
+                if self.shard_of(of, shard).is_some_and(|it| it.next_turn_us == Some(due_us)) {
+                    self.run_turn(of.host, shard);
+                }
+            }
+            Event::Read { of, shard, key } => self.read_ahead(of, shard, key),
+            Event::Fetched { of, shard, key, read } => {
+                if let Some(at) = self.shard_of(of, shard) {
+                    at.prefetches -= 1;
+                    self.enqueue(of.host, shard, ShardEvent::Fetched { key: *key, read });
                 }
             }
             Event::Synced { of, step } => self.synced(of, step),
@@ -557,9 +566,9 @@ impl Cluster {
     pub(crate) fn settle(&mut self) {
         while let Some(next) = self.follow_ups.pop_front() {
             match next {
-                FollowUp::Shard(host, shard, input) => self.step_shard(host, shard, input),
+                FollowUp::Shard(host, shard, event) => self.notify(host, shard, event),
                 FollowUp::Member(host, input) => self.step_member(host, input),
-                FollowUp::Queue(host, shard) => self.run_queue(host, shard),
+                FollowUp::Wake(host, shard) => self.wake(host, shard),
             }
         }
         self.run_probes();
@@ -570,20 +579,24 @@ impl Cluster {
         process.filter(|process| process.run == run)
     }
 
-    fn deliver(&mut self, to: usize, from: NodeId, envelope: Envelope) {
+    fn shard_of(&mut self, run: Run, shard: u16) -> Option<&mut Shard> {
+        Some(&mut self.process_of(run)?.shards[usize::from(shard)])
+    }
+
+    fn deliver(&mut self, to: usize, from: NodeId, envelope: Envelope, is_stale: bool) {
         let newest = self.formats(to).newest;
         let Some(process) = &mut self.hosts[to].process else { return };
         match envelope {
             Envelope::Shard(message) => {
                 let shard = shard_of(message.partition(), process.shards.len() as u16);
+                if is_stale && self.settings.cold_values_per_s > 0 {
+                    process.shards[usize::from(shard)].stale.push((*message).clone());
+                }
                 if let Some((path, _)) = message.copies(self.hosts[to].id()) {
                     *self.counts.of_path(path) += 1;
                 }
-                let has_cold_copies = self.count_cold_copies(from, to, &message);
-                self.step_shard(to, shard, Input::Message { from, message: *message });
-                if has_cold_copies {
-                    self.count_needed_copies(to);
-                }
+                let messages = vec![*message];
+                self.enqueue(to, shard, ShardEvent::Messages { from, messages, at: self.now() });
             }
             Envelope::Member(stamped) => {
                 let Stamped { stamp, message } = *stamped;

@@ -84,7 +84,7 @@ impl Cluster {
         }
         process.reaping = Some(run);
         self.min_age_ms = Some(run.min_age_ms.min(self.min_age_ms.unwrap_or(u64::MAX)));
-        self.follow_ups.push_back(FollowUp::Shard(host, 0, Input::Reap(run)));
+        self.follow_ups.push_back(FollowUp::Shard(host, 0, self.event_for(Input::Reap(run))));
         self.settle();
         true
     }

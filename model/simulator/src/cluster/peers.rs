@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cartwheel_driver::shard::Event as ShardEvent;
 use cartwheel_protocol::{
     Input,
     id::NodeId,
@@ -101,16 +102,16 @@ impl Cluster {
 
     /// Gives the round trip of a handshake to the shards of the dialer, unless a script drives it.
     fn time_handshake(&mut self, from: usize, to: usize) {
-        if matches!(self.part, Part::Shards(_) | Part::Membership(_)) {
+        if matches!(self.part, Part::Shards { .. } | Part::Membership(_)) {
             return;
         }
         let node = self.hosts[to].id();
         let zone = self.hosts[from].zone;
         let Some(round_trip) = self.measured_round_trip(Some(zone), to) else { return };
-        let Some(process) = &mut self.hosts[from].process else { return };
-        for (index, shard) in (0..).zip(&mut process.shards) {
-            let latency = shard.stopwatch.connected(node, round_trip);
-            self.follow_ups.extend(latency.map(|input| FollowUp::Shard(from, index, input)));
+        let Some(process) = &self.hosts[from].process else { return };
+        for shard in 0..process.shards.len() as u16 {
+            let event = ShardEvent::Connected { node, round_trip };
+            self.follow_ups.push_back(FollowUp::Shard(from, shard, event));
         }
     }
 
@@ -121,7 +122,7 @@ impl Cluster {
         let is_open = process.connected.contains_key(&node);
         let told = &mut process.disconnected;
         let has_changed = if is_open { told.remove(&node) } else { told.insert(node) };
-        if has_changed && !matches!(self.part, Part::Shards(_)) {
+        if has_changed && !matches!(self.part, Part::Shards { .. }) {
             self.notify_shards(host, &Input::Connection { node, is_open });
         }
     }

@@ -48,7 +48,7 @@ impl Cluster {
         let mut roots: BTreeMap<TreeId, (NodeId, Sum)> = BTreeMap::new();
         for host in &self.hosts {
             let shards = host.process.iter().flat_map(|process| &process.shards);
-            for (tree, sum) in shards.flat_map(|shard| shard.replica.trees()) {
+            for (tree, sum) in shards.flat_map(|shard| shard.replica().trees()) {
                 if !view.owns(host.id(), tree.partition, tree.n) {
                     continue;
                 }
@@ -88,7 +88,7 @@ fn describe(host: &Host) -> String {
 /// Returns the first reason why a running node is not quiet.
 fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String> {
     let name = &host.member.name;
-    let replicas = || process.shards.iter().map(|shard| &shard.replica);
+    let replicas = || process.shards.iter().map(|shard| shard.replica());
     let is_listed = newest.lists(host.id());
     let view = process.membership.view().map(|view| view.id());
     if process.membership.staged().next().is_some() {

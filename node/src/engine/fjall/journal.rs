@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::number_of;
 use crate::{
-    engine::{EngineError, anchor::Anchor, chunks, ledger::Ledger},
+    engine::{EngineError, anchor::Anchor, ledger::Ledger},
     system::rewrite,
 };
 
@@ -198,7 +198,7 @@ fn valid_batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
 fn parse(journal: &[u8], at: usize) -> Option<Parsed> {
     let mut rest = &journal[at..];
     let mut missing = number(&take(&mut rest, START)?[1..5]);
-    let end_of_heads = chunks::end_of_heads();
+    let end_of_heads = cartwheel_driver::engine::end_of_heads();
     let items = rest;
     let mut key = &[][..];
     let mut has_heads = false;

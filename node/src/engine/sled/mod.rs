@@ -6,7 +6,7 @@
 //! * `flush_async` deadlocks with eight or more callers. We never call it, and sled's background
 //!   flusher is disabled.
 //! * A value above a quarter of a segment goes to a file that is never fsynced. We use the largest
-//!   segment size and split values into [chunks](super::chunks).
+//!   segment size and split values into [chunks](Values).
 //! * Recovery silently stops at corruption in the middle of the log. The [`ledger`](super::ledger)
 //!   detects that.
 //! * Creating and opening a store need further care: see [`open`].
@@ -16,21 +16,24 @@ mod open;
 use std::{
     fs::File,
     path::Path,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
+use cartwheel_driver::engine::{Format, StorageError, Tree, Values, Writes};
 
 pub(super) use self::open::foreign_entries;
 use self::open::{CONFIGURATION_FILE, LOG_FILE, SEGMENT_BYTES};
 use super::{
-    Batch, DiskSpace, Engine, EngineError, Entry, Options,
+    Batch, CommitAudit, DiskSpace, Engine, EngineError, Entry, Options,
     anchor::Anchor,
-    chunks::Tags,
     dir,
     ledger::{self, Ledger},
     presence::{Pinned, check_exists},
-    values::{Tree, Values, Writes},
+    recover,
 };
 
 /// Entry key of the number of the last commit (u64, big-endian).
@@ -49,6 +52,7 @@ pub struct SledEngine {
     commits: AtomicU64,
     ledger: Ledger,
     values: Values,
+    audit: Option<Arc<CommitAudit>>,
     /// The last field, so that it is dropped after the database.
     dir: Anchor,
 }
@@ -80,10 +84,11 @@ impl SledEngine {
             fdatasync: options.fdatasync,
             commits: AtomicU64::new(commits),
             ledger,
-            values: Values::new(options),
+            values: Values::new(options.is_temporary),
+            audit: options.audit.clone(),
             dir,
         };
-        Values::recover(&engine)?;
+        recover(&engine)?;
         Ok(engine)
     }
 }
@@ -98,7 +103,7 @@ fn last_commit(db: &sled::Db) -> Result<u64, EngineError> {
 
 impl Engine for SledEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.values.read(self, key)
+        Ok(self.values.read(self, key)?)
     }
 
     fn scan(
@@ -107,11 +112,14 @@ impl Engine for SledEngine {
         until: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        dir::read_or_mark(&self.dir.path, || self.values.scan(self, from, until, limit))
+        dir::read_or_mark(&self.dir.path, || Ok(self.values.scan(self, from, until, limit)?))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        self.values.commit(self, &batch)
+        if let Some(audit) = &self.audit {
+            audit.maybe_delay();
+        }
+        Ok(self.values.commit(self, &batch)?)
     }
 
     fn check(&self) -> Result<(), EngineError> {
@@ -138,24 +146,26 @@ impl Engine for SledEngine {
 }
 
 impl Tree for SledEngine {
-    const TAGS: Tags = Tags { chunks: 1, inline: &[0], chunked: &[1] };
+    fn format(&self) -> Format {
+        Format::SLED
+    }
 
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        dir::read_or_mark(&self.dir.path, || Ok(self.db.get(key)?.map(Bytes::from_owner)))
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(dir::read_or_mark(&self.dir.path, || Ok(self.db.get(key)?.map(Bytes::from_owner)))?)
     }
 
     fn range(
         &self,
         from: Vec<u8>,
         until: Vec<u8>,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), StorageError>> {
         self.db.range(from..until).map(|entry| {
-            let (key, value) = entry?;
+            let (key, value) = entry.map_err(EngineError::from)?;
             Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
         })
     }
 
-    fn apply(&self, writes: Writes) -> Result<(), EngineError> {
+    fn apply(&self, writes: Writes) -> Result<(), StorageError> {
         let mut batch = sled::Batch::default();
         for (key, value) in writes {
             match value {
@@ -163,15 +173,15 @@ impl Tree for SledEngine {
                 None => batch.remove(key),
             }
         }
-        Ok(self.db.apply_batch(batch)?)
+        Ok(self.db.apply_batch(batch).map_err(EngineError::from)?)
     }
 
     /// Dead bytes are not counted: sled reuses their space, and cannot be asked to return it.
-    fn apply_durably(&self, mut writes: Writes, _: u64) -> Result<(), EngineError> {
+    fn apply_durably(&self, mut writes: Writes, _: u64) -> Result<(), StorageError> {
         let number = self.commits.load(Ordering::Relaxed) + 1;
         writes.push((COMMITS.to_vec(), Some(number.to_be_bytes().to_vec().into())));
         self.apply(writes)?;
-        self.db.flush()?;
+        self.db.flush().map_err(EngineError::from)?;
         if self.fdatasync {
             self.log.sync_data()?;
         }

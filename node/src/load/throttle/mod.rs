@@ -152,14 +152,6 @@ impl Throttle {
         self.allowance.store(parts, Ordering::Relaxed);
     }
 
-    /// Sets the allowance to its floor, as if requests were stalled.
-    #[cfg(test)]
-    pub(crate) fn slow_down(&self) {
-        for _ in 0..100 {
-            self.tick(1);
-        }
-    }
-
     /// Updates the allowance every tick, until the task is aborted. `in_flight` returns the number
     /// of client requests in flight.
     pub(crate) async fn watch(self: Arc<Self>, in_flight: impl Fn() -> usize) {

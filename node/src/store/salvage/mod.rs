@@ -17,6 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use cartwheel_driver::storage::{RECORDS, rows};
 use cartwheel_protocol::{
     format,
     id::{ClusterId, NodeId},
@@ -27,10 +28,9 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    LOCK, RECORDS, StoreError,
+    LOCK, StoreError,
     identity::read_identity,
     metadata::{read_membership, read_own_incarnations, read_peer_incarnations},
-    rows,
 };
 use crate::{
     committer::durable_commits,
@@ -203,9 +203,9 @@ impl Salvage {
     /// Returns what is left of the record whose main row is given, and counts it if it is corrupt.
     fn decode(&self, (at, main): Entry) -> Option<(RecordKey, Object)> {
         let key = format::parse_record_key(&at[1..]).inspect_err(|_| self.count_corrupt()).ok()?;
-        let read = |key: &[u8]| self.engine.read(key);
+        let read = |key: &[u8]| Ok(self.engine.read(key)?);
         if let Ok(main) = main
-            && let Some((record, _)) = self.readable(|| rows::decode(&at, &main, read))
+            && let Some((record, _)) = self.readable(|| Ok(rows::decode(&at, &main, read)?))
         {
             // A record that awaits repair holds only what was merged since it was found corrupt.
             if record.corrupt.is_some() {
@@ -217,7 +217,7 @@ impl Salvage {
         // A base has its own vector clock, so it merges like a stale replica.
         self.count_corrupt();
         let at = rows::base_key(&at);
-        let base = self.readable(|| read(&at))??;
+        let base = self.readable(|| self.engine.read(&at))??;
         Some((key, rows::decode_base(&at, &base).ok()?))
     }
 
@@ -326,4 +326,6 @@ fn later_keys(key: &[u8]) -> impl Iterator<Item = Bytes> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod cart_tests;
+#[cfg(test)]
+mod tests;

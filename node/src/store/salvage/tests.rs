@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use cartwheel_driver::storage::engine_key;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::{Incarnation, Zone},
@@ -16,7 +17,7 @@ use super::*;
 use crate::{
     engine::{self, Batch, Options, SledEngine, checksum},
     store::{
-        StoreId, engine_key,
+        StoreId,
         identity::write_identity,
         metadata::{write_membership, write_own_incarnations, write_peer_incarnations},
     },
@@ -26,14 +27,14 @@ const KEYS: u32 = 100;
 /// Enough records for a table of many blocks.
 const TABLE_RECORDS: u32 = 4_000;
 
-fn place(number: u32) -> RecordKey {
+pub(super) fn place(number: u32) -> RecordKey {
     let bucket = BucketName::new("default").expect("a name");
     let key = Key::new(bucket, format!("k{number:03}").as_bytes());
     RecordKey { partition: Partition(number / 10), key }
 }
 
 /// Creates the store of node 1 with a view and without records.
-pub(crate) fn empty_store(data: &Path, kind: EngineKind, options: &Options) -> Arc<dyn Engine> {
+pub(super) fn empty_store(data: &Path, kind: EngineKind, options: &Options) -> Arc<dyn Engine> {
     fs::create_dir_all(data).expect("a directory");
     write_identity(data, &StoreId { id: NodeId(1), name: "n1".into() }, None).expect("a file");
     let engine = engine::open(kind, &kind.dir(data), options).expect("a store");
@@ -46,7 +47,7 @@ pub(crate) fn empty_store(data: &Path, kind: EngineKind, options: &Options) -> A
     engine
 }
 
-fn commit(engine: &dyn Engine, (key, value): (Bytes, Option<Bytes>)) {
+pub(super) fn commit(engine: &dyn Engine, (key, value): (Bytes, Option<Bytes>)) {
     let mut batch = Batch::new();
     batch.write(key, value);
     engine.commit(batch).expect("it is written");

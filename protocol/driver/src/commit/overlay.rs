@@ -6,17 +6,16 @@
 use std::{
     collections::{BTreeMap, VecDeque, btree_map},
     ops::Bound,
-    sync::Arc,
 };
 
 use bytes::Bytes;
 
 use super::{Commit, ShardId, Write};
-use crate::engine::{Engine, EngineError, Entry};
+use crate::engine::{Entry, Reader, StorageError};
 
-/// The uncommitted writes of one shard over an [`Engine`].
+/// The uncommitted writes of one shard over an engine.
+#[derive(Clone, Debug)]
 pub struct Overlay {
-    engine: Arc<dyn Engine>,
     shard: ShardId,
     /// Number of the current step.
     step: u64,
@@ -33,9 +32,8 @@ pub struct Overlay {
 impl Overlay {
     /// Creates an empty overlay for a shard that has not run a step.
     #[must_use]
-    pub fn new(engine: Arc<dyn Engine>, shard: ShardId) -> Self {
+    pub fn new(shard: ShardId) -> Self {
         Self {
-            engine,
             shard,
             step: 1,
             taken: 0,
@@ -49,23 +47,24 @@ impl Overlay {
     ///
     /// # Errors
     /// Fails if the engine's read fails.
-    pub fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        match self.newest.get(key) {
-            Some((_, value)) => Ok(value.clone()),
-            None => self.engine.read(key),
+    pub fn read(&self, engine: &dyn Reader, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        match self.uncommitted(key) {
+            Some(value) => Ok(value.cloned()),
+            None => engine.read(key),
         }
     }
 
-    /// Reads a page like [`Engine::scan`], including uncommitted writes.
+    /// Reads a page like [`Reader::scan`], including uncommitted writes.
     ///
     /// # Errors
     /// Fails if the engine's scan fails.
     pub fn scan(
         &self,
+        engine: &dyn Reader,
         from: &[u8],
         until: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
+    ) -> Result<Vec<Entry>, StorageError> {
         if limit == 0 || until.is_some_and(|until| until <= from) {
             return Ok(Vec::new());
         }
@@ -77,7 +76,7 @@ impl Overlay {
 
         // Uncommitted deletions can hide entries, so one page of the engine may not be enough.
         loop {
-            let page = self.engine.scan(&from, until, limit - found.len())?;
+            let page = engine.scan(&from, until, limit - found.len())?;
             let is_last = page.len() < limit - found.len();
             // Appending a zero byte gives the immediate successor of the page's last key.
             let next = page.last().map(|(key, _)| Bytes::from([key.as_ref(), &[0]].concat()));
@@ -143,28 +142,16 @@ impl Overlay {
         }
     }
 
-    /// Returns whether `key` has a write that may not be in the engine yet.
+    /// Returns the newest write of `key`, if it may not be in the engine yet.
     #[must_use]
-    pub fn contains(&self, key: &[u8]) -> bool {
-        self.newest.contains_key(key)
+    pub fn uncommitted(&self, key: &[u8]) -> Option<Option<&Bytes>> {
+        self.newest.get(key).map(|(_, value)| value.as_ref())
     }
 
     /// Returns the number of the current step.
     #[must_use]
     pub fn step(&self) -> u64 {
         self.step
-    }
-
-    /// Number of keys with uncommitted writes.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.newest.len()
-    }
-
-    /// Returns whether there are no uncommitted writes.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.newest.is_empty()
     }
 }
 
@@ -176,39 +163,36 @@ fn entry(key: &Bytes, (_, value): &(u64, Option<Bytes>)) -> Option<Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::{Batch, MemoryEngine};
+    use crate::engine::testing::TestEngine;
 
     fn bytes(value: &str) -> Bytes {
         Bytes::copy_from_slice(value.as_bytes())
     }
 
-    fn overlay() -> (Arc<MemoryEngine>, Overlay) {
-        let engine = Arc::new(MemoryEngine::new());
-        (engine.clone(), Overlay::new(engine, ShardId(3)))
+    fn overlay() -> (TestEngine, Overlay) {
+        (TestEngine::default(), Overlay::new(ShardId(3)))
     }
 
-    fn make_durable(engine: &MemoryEngine, overlay: &mut Overlay) {
+    fn make_durable(engine: &TestEngine, overlay: &mut Overlay) {
         overlay.end_step();
-        let mut batch = Batch::new();
         for write in overlay.take_commit().expect("a step has ended").writes {
-            batch.write(write.key, write.value);
+            engine.set(&write.key, write.value);
         }
-        engine.commit(batch).expect("a memory commit cannot fail");
     }
 
-    fn read(overlay: &Overlay, key: &str) -> Option<Bytes> {
-        overlay.read(key.as_bytes()).expect("memory reads")
+    fn read(overlay: &Overlay, engine: &TestEngine, key: &str) -> Option<Bytes> {
+        overlay.read(engine, key.as_bytes()).expect("memory reads")
     }
 
     #[test]
     fn steps_read_their_own_writes_and_share_a_commit_in_order() {
-        let (_, mut overlay) = overlay();
+        let (engine, mut overlay) = overlay();
         overlay.write(Write::new(bytes("k"), Some(bytes("1"))));
         overlay.end_step();
         overlay.write(Write::new(bytes("k"), None));
         overlay.write(Write::new(bytes("l"), Some(bytes("2"))));
-        assert_eq!(read(&overlay, "k"), None);
-        assert_eq!(read(&overlay, "l"), Some(bytes("2")));
+        assert_eq!(read(&overlay, &engine, "k"), None);
+        assert_eq!(read(&overlay, &engine, "l"), Some(bytes("2")));
         let writes = vec![
             Write::new(bytes("k"), Some(bytes("1"))),
             Write::new(bytes("k"), None),
@@ -220,7 +204,7 @@ mod tests {
         assert_eq!(overlay.take_commit(), None);
         overlay.end_step();
         assert_eq!(overlay.take_commit(), commit(3, vec![]));
-        assert_eq!(read(&overlay, "l"), Some(bytes("2")), "until it is trimmed");
+        assert_eq!(read(&overlay, &engine, "l"), Some(bytes("2")), "until it is trimmed");
     }
 
     #[test]
@@ -233,12 +217,16 @@ mod tests {
         overlay.end_step();
         let _waits = overlay.take_commit();
         overlay.trim(1);
-        assert_eq!(overlay.len(), 1);
-        assert_eq!(read(&overlay, "k"), None, "the engine's value is older");
-        assert_eq!(read(&overlay, "l"), Some(bytes("old")));
+        assert_eq!(overlay.newest.len(), 1);
+        assert_eq!(read(&overlay, &engine, "k"), None, "the engine's value is older");
+        assert_eq!(read(&overlay, &engine, "l"), Some(bytes("old")));
         overlay.trim(2);
-        assert!(overlay.is_empty());
-        assert_eq!(read(&overlay, "k"), Some(bytes("old")), "trimmed before it was committed");
+        assert!(overlay.newest.is_empty());
+        assert_eq!(
+            read(&overlay, &engine, "k"),
+            Some(bytes("old")),
+            "trimmed before it was committed"
+        );
     }
 
     #[test]
@@ -264,12 +252,12 @@ mod tests {
                 .collect();
             for limit in 0..7 {
                 let page = overlay
-                    .scan(from.as_bytes(), until.map(str::as_bytes), limit)
+                    .scan(&engine, from.as_bytes(), until.map(str::as_bytes), limit)
                     .expect("memory scans");
                 let expected = &within[..limit.min(within.len())];
                 assert_eq!(page, expected, "from {from:?} until {until:?}, {limit}");
             }
         }
-        assert_eq!(overlay.scan(b"h", Some(b"b"), 9).expect("memory scans"), []);
+        assert_eq!(overlay.scan(&engine, b"h", Some(b"b"), 9).expect("memory scans"), []);
     }
 }

@@ -40,7 +40,10 @@ pub fn open(key: &[u8], sealed: &Bytes) -> Result<Bytes, Corrupt> {
 }
 
 /// Like [`open`], for a borrowed slice.
-pub(crate) fn verify<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], Corrupt> {
+///
+/// # Errors
+/// As for [`open`].
+pub fn verify<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], Corrupt> {
     let at = sealed.len().checked_sub(SEAL_BYTES).ok_or(Corrupt)?;
     let (value, sum) = sealed.split_at(at);
     if checksum(key, value).to_le_bytes() != sum {

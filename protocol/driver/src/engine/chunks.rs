@@ -2,8 +2,8 @@
 //!
 //! sled stores a value that is too large for its log in a separate file, which it never fsyncs, and
 //! fjall holds several copies of an entry while it writes or compacts it. Entries must therefore
-//! stay small, and values of [`CHUNK_THRESHOLD_BYTES`] or more are split into chunks. The
-//! upper-case names below are [`Tags`].
+//! stay small, and values of 64 KiB or more are split into chunks. The upper-case names below are
+//! the tags of a tree's [`Format`].
 //!
 //! ```text
 //! 0x00 key                                 → INLINE value           a small value
@@ -24,18 +24,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::EngineError;
-
-/// Size at which a value is chunked, in bytes. A leaf of sled's tree has at most 17 entries, and
-/// must stay under a quarter of a segment.
-pub(super) const CHUNK_THRESHOLD_BYTES: usize = 64 * 1024;
-
-/// Chunk size, in bytes. Each of sled's 256 cache shards checks its size only once per 64 accesses,
-/// so with 64 KiB chunks the cache exceeded its limit by half a GiB.
-const CHUNK_BYTES: usize = 16 * 1024;
-
-/// Number of chunks that are written or removed in one batch.
-pub(super) const BATCH_CHUNKS: usize = 32;
+use super::StorageError;
 
 /// Maximum key length, in bytes: fjall allows 65,535, and a chunk's entry key adds eight.
 pub(super) const MAX_KEY_BYTES: usize = u16::MAX as usize - 8;
@@ -45,15 +34,21 @@ const HEADS: u8 = 0;
 /// Key prefix of orphan markers, which flag keys that may have orphaned chunks.
 const ORPHANS: u8 = 3;
 
-/// The engine-specific prefixes that distinguish the kinds of entry.
+/// How a tree stores values. All but the size of a batch is part of its stored format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Tags {
+pub struct Format {
     /// Key prefix of chunks: 1 or 2. The engine uses the other prefix for its own entries.
-    pub(super) chunks: u8,
+    pub chunks: u8,
     /// Value prefix of a head that stores its value inline. It may be empty.
-    pub(super) inline: &'static [u8],
+    pub inline: &'static [u8],
     /// Value prefix of a head that references chunks.
-    pub(super) chunked: &'static [u8],
+    pub chunked: &'static [u8],
+    /// Size at which a value is chunked, in bytes.
+    pub threshold_bytes: usize,
+    /// Chunk size, in bytes.
+    pub chunk_bytes: usize,
+    /// Number of chunks that are written or removed in one batch.
+    pub batch_chunks: usize,
 }
 
 /// The main entry of a key, which either stores the value or references its chunks.
@@ -67,17 +62,34 @@ pub(super) enum Head {
 /// Locates the chunks of one value.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct ChunkIndex {
-    tags: Tags,
+    format: Format,
     /// Length of the value.
     length: usize,
     /// Bitmap with the current side of each chunk, least significant bit first.
     sides: Vec<u8>,
 }
 
-impl Tags {
+impl Format {
+    /// The format of sled's tree.
+    pub const SLED: Self = Self {
+        chunks: 1,
+        inline: &[0],
+        chunked: &[1],
+        // A leaf of sled's tree has at most 17 entries, and must stay under a quarter of a segment.
+        threshold_bytes: 64 << 10,
+        // Each of sled's 256 cache shards checks its size only once per 64 accesses, so with 64 KiB
+        // chunks the cache exceeded its limit by half a GiB.
+        chunk_bytes: 16 << 10,
+        batch_chunks: 32,
+    };
+
+    /// The format of fjall's tree, in which inline values have no tag.
+    pub const FJALL: Self =
+        Self { chunks: 2, inline: &[], chunked: b"\xffin pieces", ..Self::SLED };
+
     /// Returns whether `value` is too large to store inline, or would be misread as a chunked head.
     pub(super) fn must_chunk(self, value: &[u8]) -> bool {
-        value.len() >= CHUNK_THRESHOLD_BYTES
+        value.len() >= self.threshold_bytes
             || (self.inline.is_empty() && value.starts_with(self.chunked))
     }
 
@@ -95,39 +107,39 @@ impl Tags {
 
 impl Head {
     /// Parses a head.
-    pub(super) fn parse(tags: Tags, mut entry: Bytes) -> Result<Self, EngineError> {
-        let corrupt = || EngineError::Corrupt("an entry has an unknown tag".into());
-        if let Some(rest) = entry.strip_prefix(tags.chunked) {
+    pub(super) fn parse(format: Format, mut entry: Bytes) -> Result<Self, StorageError> {
+        let corrupt = || StorageError::Corrupt("an entry has an unknown tag".into());
+        if let Some(rest) = entry.strip_prefix(format.chunked) {
             let (length, sides) = rest.split_first_chunk().ok_or_else(corrupt)?;
             let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| corrupt())?;
-            let index = ChunkIndex { tags, length, sides: sides.to_vec() };
-            let is_valid = sides.len() == length.div_ceil(CHUNK_BYTES).div_ceil(8);
+            let index = ChunkIndex { format, length, sides: sides.to_vec() };
+            let is_valid = sides.len() == length.div_ceil(format.chunk_bytes).div_ceil(8);
             return if is_valid { Ok(Self::Chunked(index)) } else { Err(corrupt()) };
         }
-        if !entry.starts_with(tags.inline) {
+        if !entry.starts_with(format.inline) {
             return Err(corrupt());
         }
-        entry.advance(tags.inline.len());
+        entry.advance(format.inline.len());
         Ok(Self::Inline(entry))
     }
 }
 
 impl ChunkIndex {
     /// Creates the index for a value of `length` bytes, starting from the sides of `replaced`.
-    pub(super) fn new(tags: Tags, length: usize, replaced: Option<&Self>) -> Self {
+    pub(super) fn new(format: Format, length: usize, replaced: Option<&Self>) -> Self {
         let mut sides = replaced.map_or_else(Vec::new, |replaced| replaced.sides.clone());
-        sides.resize(length.div_ceil(CHUNK_BYTES).div_ceil(8), 0);
-        Self { tags, length, sides }
+        sides.resize(length.div_ceil(format.chunk_bytes).div_ceil(8), 0);
+        Self { format, length, sides }
     }
 
     /// Encodes this index as a head.
     pub(super) fn head(&self) -> Vec<u8> {
-        [self.tags.chunked, (self.length as u64).to_be_bytes().as_slice(), &self.sides].concat()
+        [self.format.chunked, (self.length as u64).to_be_bytes().as_slice(), &self.sides].concat()
     }
 
     /// Number of chunks.
     pub(super) fn count(&self) -> u32 {
-        u32::try_from(self.length.div_ceil(CHUNK_BYTES)).unwrap_or(u32::MAX)
+        u32::try_from(self.length.div_ceil(self.format.chunk_bytes)).unwrap_or(u32::MAX)
     }
 
     /// Switches a chunk to its other side.
@@ -138,12 +150,13 @@ impl ChunkIndex {
     /// Returns the entry key of chunk `number` of `key`.
     pub(super) fn chunk_key(&self, key: &[u8], number: u32) -> Vec<u8> {
         let side = self.sides.get(number as usize / 8).map_or(0, |bits| bits >> (number % 8) & 1);
-        [self.tags.chunks_of(key).as_slice(), &number.to_be_bytes(), &[side]].concat()
+        [self.format.chunks_of(key).as_slice(), &number.to_be_bytes(), &[side]].concat()
     }
 
     /// Returns whether `chunk_key` is one of the current chunks of `key`.
     pub(super) fn references(&self, key: &[u8], chunk_key: &[u8]) -> bool {
-        let number = chunk_key.get(self.tags.chunks_of(key).len()..).and_then(<[u8]>::first_chunk);
+        let number =
+            chunk_key.get(self.format.chunks_of(key).len()..).and_then(<[u8]>::first_chunk);
         let number = number.map(|number| u32::from_be_bytes(*number));
         number.is_some_and(|n| n < self.count() && self.chunk_key(key, n) == chunk_key)
     }
@@ -152,16 +165,16 @@ impl ChunkIndex {
     pub(super) fn assemble(
         &self,
         key: &[u8],
-        mut chunk: impl FnMut(&[u8]) -> Result<Option<Bytes>, EngineError>,
-    ) -> Result<Bytes, EngineError> {
+        mut chunk: impl FnMut(&[u8]) -> Result<Option<Bytes>, StorageError>,
+    ) -> Result<Bytes, StorageError> {
         let mut value = BytesMut::with_capacity(self.length);
         for number in 0..self.count() {
-            let corrupt = || EngineError::Corrupt(format!("chunk {number} of a value is missing"));
+            let corrupt = || StorageError::Corrupt(format!("chunk {number} of a value is missing"));
             let bytes = chunk(&self.chunk_key(key, number))?.ok_or_else(corrupt)?;
             value.put_slice(bytes.as_ref());
         }
         if value.len() != self.length {
-            return Err(EngineError::Corrupt(format!(
+            return Err(StorageError::Corrupt(format!(
                 "a value of {} bytes has {} in its chunks",
                 self.length,
                 value.len()
@@ -169,11 +182,6 @@ impl ChunkIndex {
         }
         Ok(value.freeze())
     }
-}
-
-/// Splits a value into chunks.
-pub(super) fn split(value: &[u8]) -> std::slice::Chunks<'_, u8> {
-    value.chunks(CHUNK_BYTES)
 }
 
 /// Returns the entry key of the head of `key`.
@@ -187,7 +195,7 @@ pub(super) fn orphan_marker_key(key: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the exclusive upper bound of the heads' key range.
-pub(super) fn end_of_heads() -> Vec<u8> {
+pub fn end_of_heads() -> Vec<u8> {
     vec![HEADS + 1]
 }
 

@@ -1,97 +1,85 @@
 //! Value storage: small values are stored inline, large ones in [chunks](super::chunks).
 
-use std::{path::PathBuf, sync::Arc};
-
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
-    Batch, CommitAudit, EngineError, Entry, Options, Replaced, Unreadable,
-    chunks::{self, BATCH_CHUNKS, CHUNK_THRESHOLD_BYTES, ChunkIndex, Head, Tags},
+    Batch, Entry, Replaced, StorageError, Unreadable,
+    chunks::{self, ChunkIndex, Format, Head},
 };
 
 /// Writes to a tree: for each entry key new bytes, or `None` to remove the entry.
-pub(super) type Writes = Vec<(Vec<u8>, Option<Bytes>)>;
+pub type Writes = Vec<(Vec<u8>, Option<Bytes>)>;
 
-/// An ordered map whose entries must stay small.
-pub(super) trait Tree {
-    /// The prefixes that this tree uses for each kind of entry.
-    const TAGS: Tags;
+/// An ordered map on a disk, whose entries must stay small. Each method fails if the disk does.
+pub trait Tree {
+    /// Returns the format in which this tree stores values.
+    fn format(&self) -> Format;
 
-    /// Reads one entry. A failed read is repeated once, and a bad block marks the store.
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+    /// Reads one entry.
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
     /// Iterates over the entries in `from..until`.
     fn range(
         &self,
         from: Vec<u8>,
         until: Vec<u8>,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>>;
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), StorageError>>;
 
-    /// Applies `writes` atomically, without fsync. The next commit makes them durable.
-    fn apply(&self, writes: Writes) -> Result<(), EngineError>;
+    /// Applies `writes` atomically, without fsync. The next commit makes them durable. Until then,
+    /// a crash may lose them, and with them all later ones.
+    fn apply(&self, writes: Writes) -> Result<(), StorageError>;
 
     /// Applies `writes` atomically, and returns once they and all earlier writes are durable.
     /// `dead_bytes` is [`Batch::dead_bytes`].
-    fn apply_durably(&self, writes: Writes, dead_bytes: u64) -> Result<(), EngineError>;
+    fn apply_durably(&self, writes: Writes, dead_bytes: u64) -> Result<(), StorageError>;
 
-    /// Returns the file that receives commits, if it is known and nothing else writes to it.
-    fn journal(&self) -> Option<PathBuf> {
-        None
-    }
+    /// Learns that a commit claims to be durable, before anything else is written.
+    fn audit_commit(&self) {}
 }
 
-/// Reads and writes the values of one tree.
+/// Reads and writes the values of one tree. Any number of threads may read while one commits.
 #[derive(Debug, Default)]
-pub(super) struct Values {
+pub struct Values {
     /// Held during a commit.
     committing: Mutex<()>,
     /// Read-locked while a chunked value is reassembled. A commit acquires the write lock once
     /// before deleting orphaned chunks, to wait for these readers.
     assembling: RwLock<()>,
-    /// Whether a scan goes on past a value with a chunk in a bad block, as a salvage must.
     skips_bad_chunks: bool,
-    audit: Option<Arc<CommitAudit>>,
 }
 
 impl Values {
-    pub(super) fn new(options: &Options) -> Self {
-        Self {
-            skips_bad_chunks: options.is_temporary,
-            audit: options.audit.clone(),
-            ..Self::default()
-        }
+    /// With `skips_bad_chunks`, a scan goes on past a value with a chunk in a bad block, as a
+    /// salvage must.
+    pub fn new(skips_bad_chunks: bool) -> Self {
+        Self { skips_bad_chunks, ..Self::default() }
     }
 
     /// Removes the chunks that a crash has orphaned. Must be called when the tree is opened.
-    pub(super) fn recover(tree: &impl Tree) -> Result<(), EngineError> {
-        let removed = keys_under(tree, chunks::orphan_marker_key(&[])).try_for_each(|entry_key| {
+    ///
+    /// # Errors
+    /// Fails if the tree does. The remaining orphans only waste space until the next call.
+    pub fn recover(tree: &impl Tree) -> Result<(), StorageError> {
+        keys_under(tree, chunks::orphan_marker_key(&[])).try_for_each(|entry_key| {
             Orphans::find(tree, chunks::key_of(&entry_key?))?.remove(tree)
-        });
-        match removed {
-            // Not fatal: orphans only waste space, and a corrupt store must open for salvage.
-            Err(error @ (EngineError::BadBlock(_) | EngineError::Failed(_))) => {
-                tracing::warn!(%error, "cannot remove orphaned chunks; retrying at the next start");
-                Ok(())
-            }
-            removed => removed,
-        }
+        })
     }
 
-    /// See [`Engine::read`](super::Engine::read).
-    pub(super) fn read(&self, tree: &impl Tree, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+    /// See [`Reader::read`](super::Reader::read).
+    pub fn read(&self, tree: &impl Tree, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         let head = tree.get(&chunks::head_key(key))?;
         head.map_or(Ok(None), |head| self.value_of(tree, key, head))
     }
 
-    /// See [`Engine::scan`](super::Engine::scan).
-    pub(super) fn scan(
+    /// See [`Reader::scan`](super::Reader::scan).
+    pub fn scan(
         &self,
         tree: &impl Tree,
         from: &[u8],
         until: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
+    ) -> Result<Vec<Entry>, StorageError> {
         if until.is_some_and(|until| until <= from) {
             return Ok(Vec::new());
         }
@@ -106,8 +94,8 @@ impl Values {
                 Ok(Some(value)) => page.push((key, Ok(value))),
                 // A concurrent commit removed the key.
                 Ok(None) => {}
-                Err(EngineError::Corrupt(reason)) => page.push((key, Err(Unreadable(reason)))),
-                Err(EngineError::BadBlock(reason)) if self.skips_bad_chunks => {
+                Err(StorageError::Corrupt(reason)) => page.push((key, Err(Unreadable(reason)))),
+                Err(StorageError::BadBlock(reason)) if self.skips_bad_chunks => {
                     page.push((key, Err(Unreadable(reason))));
                 }
                 Err(error) => return Err(error),
@@ -116,24 +104,20 @@ impl Values {
         Ok(page)
     }
 
-    /// See [`Engine::commit`](super::Engine::commit).
-    pub(super) fn commit(&self, tree: &impl Tree, batch: &Batch) -> Result<(), EngineError> {
+    /// Applies `batch` atomically, and returns once it and all earlier batches are durable.
+    ///
+    /// # Errors
+    /// Fails if the tree does. The state of the batch is then unknown.
+    pub fn commit(&self, tree: &impl Tree, batch: &Batch) -> Result<(), StorageError> {
         let _guard = self.committing.lock();
-        if let Some(audit) = &self.audit {
-            audit.maybe_delay();
-        }
-
         let mut writes = Writes::with_capacity(batch.writes.len());
         let mut orphans = Vec::new();
         for (key, (value, replaced)) in &batch.writes {
             orphans.extend(add(tree, &mut writes, key, value.as_ref(), *replaced)?);
         }
+        mutant!(MetadataSkipsFsync, if mutants::is_metadata(batch) => return tree.apply(writes));
         tree.apply_durably(writes, batch.dead_bytes())?;
-        if let Some(audit) = &self.audit
-            && let Some(journal) = tree.journal()
-        {
-            audit.check_synced(&journal);
-        }
+        tree.audit_commit();
 
         if !orphans.is_empty() {
             // Wait for readers that are still reassembling a replaced value.
@@ -144,18 +128,18 @@ impl Values {
 
     /// Resolves `head` to its value. A chunked head is read again under the lock, because a
     /// concurrent commit may have replaced it and removed its chunks.
-    fn value_of<T: Tree>(
+    fn value_of(
         &self,
-        tree: &T,
+        tree: &impl Tree,
         key: &[u8],
         head: Bytes,
-    ) -> Result<Option<Bytes>, EngineError> {
-        if let Head::Inline(value) = Head::parse(T::TAGS, head)? {
+    ) -> Result<Option<Bytes>, StorageError> {
+        if let Head::Inline(value) = Head::parse(tree.format(), head)? {
             return Ok(Some(value));
         }
         let _guard = self.assembling.read();
         let Some(head) = tree.get(&chunks::head_key(key))? else { return Ok(None) };
-        match Head::parse(T::TAGS, head)? {
+        match Head::parse(tree.format(), head)? {
             Head::Inline(value) => Ok(Some(value)),
             Head::Chunked(index) => index.assemble(key, |chunk| tree.get(chunk)).map(Some),
         }
@@ -164,27 +148,29 @@ impl Values {
 
 /// Appends the new head of `key` to `writes`, and writes any chunks immediately. Returns the
 /// chunks that applying `writes` will orphan.
-fn add<T: Tree>(
-    tree: &T,
+fn add(
+    tree: &impl Tree,
     writes: &mut Writes,
     key: &[u8],
     value: Option<&Bytes>,
     replaced: Replaced,
-) -> Result<Option<Orphans>, EngineError> {
+) -> Result<Option<Orphans>, StorageError> {
     if key.len() > chunks::MAX_KEY_BYTES {
-        return Err(EngineError::Failed(format!("a key of {} bytes is too long", key.len())));
+        let why = format!("a key of {} bytes is too long", key.len());
+        return Err(StorageError::Other(why.into()));
     }
-    let to_chunk = value.filter(|value| T::TAGS.must_chunk(value));
+    let format = tree.format();
+    let to_chunk = value.filter(|value| format.must_chunk(value));
     // Writing chunks never relies on the claim: without the old index it would overwrite live
     // chunks before the commit.
-    let skips_lookup = to_chunk.is_none() && replaced < Replaced::AtMost(CHUNK_THRESHOLD_BYTES);
+    let skips_lookup = to_chunk.is_none() && replaced < Replaced::AtMost(format.threshold_bytes);
     let before = if skips_lookup { None } else { stored_index(tree, key)? };
     let (head, after) = match to_chunk {
         Some(value) => {
             let index = write_chunks(tree, key, value, before.as_ref())?;
             (Some(index.head().into()), Some(index))
         }
-        None => (value.map(|value| T::TAGS.inline_head(value)), None),
+        None => (value.map(|value| format.inline_head(value)), None),
     };
     writes.push((chunks::head_key(key), head));
     if before.is_none() && after.is_none() {
@@ -198,8 +184,8 @@ fn add<T: Tree>(
 }
 
 /// Reads the chunk index of `key`; `None` if its head is absent, inline or malformed.
-fn stored_index<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<ChunkIndex>, EngineError> {
-    match tree.get(&chunks::head_key(key))?.map(|head| Head::parse(T::TAGS, head)) {
+fn stored_index(tree: &impl Tree, key: &[u8]) -> Result<Option<ChunkIndex>, StorageError> {
+    match tree.get(&chunks::head_key(key))?.map(|head| Head::parse(tree.format(), head)) {
         Some(Ok(Head::Chunked(index))) => Ok(Some(index)),
         Some(Ok(Head::Inline(_)) | Err(_)) | None => Ok(None),
     }
@@ -207,25 +193,26 @@ fn stored_index<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<ChunkIndex>, Eng
 
 /// Writes the new and changed chunks of `value` without overwriting those of `before`. Returns the
 /// new chunk index.
-fn write_chunks<T: Tree>(
-    tree: &T,
+fn write_chunks(
+    tree: &impl Tree,
     key: &[u8],
     value: &Bytes,
     before: Option<&ChunkIndex>,
-) -> Result<ChunkIndex, EngineError> {
-    let mut index = ChunkIndex::new(T::TAGS, value.len(), before);
+) -> Result<ChunkIndex, StorageError> {
+    let mut index = ChunkIndex::new(tree.format(), value.len(), before);
     let mut writes = vec![(chunks::orphan_marker_key(key), Some(Bytes::new()))];
-    for (number, chunk) in (0..).zip(chunks::split(value)) {
+    for (number, chunk) in (0..).zip(value.chunks(tree.format().chunk_bytes)) {
         if before.is_some_and(|before| number < before.count()) {
             match tree.get(&index.chunk_key(key, number)) {
                 Ok(Some(old)) if old == chunk => continue,
                 // The comparison only saves a write.
-                Ok(_) | Err(EngineError::Io(_)) => index.flip_side(number),
+                Ok(_) | Err(StorageError::Io(_)) => index.flip_side(number),
                 Err(error) => return Err(error),
             }
+            mutant!(ChunksOverwritten, index.flip_side(number));
         }
         writes.push((index.chunk_key(key, number), Some(value.slice_ref(chunk))));
-        if writes.len() == BATCH_CHUNKS {
+        if writes.len() == tree.format().batch_chunks {
             tree.apply(std::mem::take(&mut writes))?;
         }
     }
@@ -237,7 +224,7 @@ fn write_chunks<T: Tree>(
 fn keys_under(
     tree: &impl Tree,
     prefix: Vec<u8>,
-) -> impl Iterator<Item = Result<Bytes, EngineError>> {
+) -> impl Iterator<Item = Result<Bytes, StorageError>> {
     let keys = tree.range(prefix.clone(), vec![prefix[0] + 1]).map(|entry| Ok(entry?.0));
     keys.take_while(move |key| !key.as_ref().is_ok_and(|key| !key.starts_with(&prefix)))
 }
@@ -250,10 +237,10 @@ struct Orphans {
 
 impl Orphans {
     /// Finds the chunks of `key` that a crash has orphaned.
-    fn find<T: Tree>(tree: &T, key: &[u8]) -> Result<Self, EngineError> {
+    fn find(tree: &impl Tree, key: &[u8]) -> Result<Self, StorageError> {
         let index = stored_index(tree, key)?;
         let mut found = Vec::new();
-        for chunk in keys_under(tree, T::TAGS.chunks_of(key)) {
+        for chunk in keys_under(tree, tree.format().chunks_of(key)) {
             let chunk = chunk?.to_vec();
             if !index.as_ref().is_some_and(|index| index.references(key, &chunk)) {
                 found.push(chunk);
@@ -263,76 +250,31 @@ impl Orphans {
     }
 
     /// Removes the chunks, then the orphan marker. Reverse order makes sled copy less.
-    fn remove(self, tree: &impl Tree) -> Result<(), EngineError> {
-        for batch in self.chunks.rchunks(BATCH_CHUNKS) {
+    fn remove(self, tree: &impl Tree) -> Result<(), StorageError> {
+        for batch in self.chunks.rchunks(tree.format().batch_chunks) {
             tree.apply(batch.iter().rev().map(|chunk| (chunk.clone(), None)).collect())?;
         }
         tree.apply(vec![(chunks::orphan_marker_key(&self.key), None)])
     }
 }
 
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::Batch;
+
+    /// Returns whether a batch has only keys of the node's metadata.
+    pub(super) fn is_metadata(batch: &Batch) -> bool {
+        batch.iter().all(|(key, _)| matches!(key.first(), Some(0..=3)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::{
-        cell::{Cell, RefCell},
-        collections::BTreeMap,
-    };
-
     use super::*;
+    use crate::engine::testing::Flaky;
 
-    const SMALL: usize = CHUNK_THRESHOLD_BYTES - 1;
-    const LARGE: usize = CHUNK_THRESHOLD_BYTES;
-
-    /// A tree that counts its reads, and whose reads and writes can be made to fail.
-    #[derive(Default)]
-    struct Flaky {
-        entries: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
-        /// Whether the next read fails.
-        fails: Cell<bool>,
-        reads: Cell<usize>,
-        /// The number of batches that are applied before a crash, if there is one.
-        crashes_after: Cell<Option<usize>>,
-    }
-
-    impl Tree for Flaky {
-        const TAGS: Tags = Tags { chunks: 1, inline: &[0], chunked: &[1] };
-
-        fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-            self.reads.set(self.reads.get() + 1);
-            if self.fails.take() {
-                return Err(EngineError::BadBlock("a block".into()));
-            }
-            Ok(self.entries.borrow().get(key).cloned().map(Bytes::from))
-        }
-
-        fn range(
-            &self,
-            from: Vec<u8>,
-            until: Vec<u8>,
-        ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
-            let all = self.entries.borrow().clone().into_iter();
-            let within = all.filter(move |(key, _)| from <= *key && *key < until);
-            within.map(|(key, value)| Ok((key.into(), value.into())))
-        }
-
-        fn apply(&self, writes: Writes) -> Result<(), EngineError> {
-            if let Some(left) = self.crashes_after.get() {
-                let left = left.checked_sub(1).ok_or(EngineError::Failed("a crash".into()))?;
-                self.crashes_after.set(Some(left));
-            }
-            for (key, value) in writes {
-                match value {
-                    Some(value) => self.entries.borrow_mut().insert(key, value.into()),
-                    None => self.entries.borrow_mut().remove(&key),
-                };
-            }
-            Ok(())
-        }
-
-        fn apply_durably(&self, writes: Writes, _: u64) -> Result<(), EngineError> {
-            self.apply(writes)
-        }
-    }
+    const LARGE: usize = Format::SLED.threshold_bytes;
+    const SMALL: usize = LARGE - 1;
 
     /// Returns a batch that writes values of these sizes to `key`, with these claims.
     fn batch_of(key: &'static str, fill: u8, writes: &[(usize, Replaced)]) -> Batch {
@@ -413,9 +355,9 @@ mod tests {
         let value = Some(Bytes::from(vec![7; 100_000]));
         batch.write("k".into(), value.clone());
         values.commit(&tree, &batch).expect("it commits");
-        tree.entries.borrow_mut().insert(chunks::orphan_marker_key(b"k"), Vec::new());
+        tree.entries.borrow_mut().insert(chunks::orphan_marker_key(b"k"), Bytes::new());
         tree.fails.set(true);
-        Values::recover(&tree).expect("the store opens");
+        Values::recover(&tree).expect_err("the head cannot be read");
         assert_eq!(values.read(&tree, b"k").expect("the value is intact"), value);
         batch.write("k".into(), None);
         tree.fails.set(true);

@@ -3,7 +3,7 @@
 //!
 //! To the requesting peer, a long queue looks like a slow network: it retries or uses another node.
 
-use std::{collections::VecDeque, time::Instant};
+use std::{collections::VecDeque, time::Duration};
 
 use cartwheel_protocol::{Message, id::NodeId};
 
@@ -11,11 +11,11 @@ use cartwheel_protocol::{Message, id::NodeId};
 const LIMIT: usize = 256;
 
 /// The pending page requests of one shard.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct PageQueue {
     queue: VecDeque<(NodeId, Message)>,
     /// End of the throttling delay that follows the last page served.
-    paused_until: Option<Instant>,
+    paused_until: Option<Duration>,
 }
 
 impl PageQueue {
@@ -33,18 +33,18 @@ impl PageQueue {
     }
 
     /// Returns the end of the throttling delay, if a request is queued.
-    pub(super) fn next(&self) -> Option<Instant> {
+    pub(super) fn next(&self) -> Option<Duration> {
         self.queue.front().and(self.paused_until)
     }
 
     /// Dequeues the next request, unless the queue is paused.
-    pub(super) fn take(&mut self, now: Instant) -> Option<(NodeId, Message)> {
+    pub(super) fn take(&mut self, now: Duration) -> Option<(NodeId, Message)> {
         let is_paused = self.paused_until.is_some_and(|until| now < until);
         if is_paused { None } else { self.queue.pop_front() }
     }
 
     /// Delays the next request until `until`.
-    pub(super) fn pause(&mut self, until: Instant) {
+    pub(super) fn pause(&mut self, until: Duration) {
         self.paused_until = Some(until);
     }
 }

@@ -1,6 +1,9 @@
 //! Tests that drive shards one turn at a time with a simulated clock.
 
+use std::sync::Arc;
+
 use cartwheel_protocol::{
+    Report,
     bucket::{Bucket, BucketName},
     id::{AddId, PutId, Zone},
     key::{Key, Partition, Partitions},
@@ -11,7 +14,7 @@ use cartwheel_protocol::{
 };
 
 use super::*;
-use crate::engine::MemoryEngine;
+use crate::engine::testing::TestEngine;
 
 /// A delay long enough for all of a request's timers to expire.
 const STALL: Duration = Duration::from_secs(60);
@@ -32,20 +35,22 @@ pub(super) fn view(nodes: u64) -> Arc<View> {
     Arc::new(View::new(Arc::new(layout.expect("a layout"))))
 }
 
-fn node(id: u64, view: &Arc<View>) -> SteppedShard {
-    SteppedShard::new(NodeId(id), Arc::new(MemoryEngine::new()), view)
+pub(super) type Node = ManualShard<TestEngine>;
+
+pub(super) fn node(id: u64, view: &Arc<View>) -> Node {
+    ManualShard::new(NodeId(id), TestEngine::default(), view)
 }
 
-impl SteppedShard {
-    fn request(&mut self, request: Request) -> oneshot::Receiver<Reply> {
-        let reply_rx = self.queue(request);
+impl Node {
+    fn request(&mut self, request: Request) -> u64 {
+        let client = self.queue(request);
         self.turn();
-        reply_rx
+        client
     }
 
     /// Makes all writes durable, and tells the shard.
-    fn sync(&mut self) {
-        while self.commit() {
+    pub(super) fn sync(&mut self) {
+        while self.commit(TestEngine::commit).expect("a commit") {
             self.turn();
         }
     }
@@ -64,7 +69,7 @@ fn request(bucket: &str, name: &str, operation: Operation) -> Request {
 /// Returns the messages that the coordinator of a request for a cart sends to the other owners.
 pub(super) fn messages_of(cart: &str, operation: Operation) -> Vec<Message> {
     let mut node = node(2, &view(3));
-    let _client = node.request(request("carts", cart, operation));
+    node.request(request("carts", cart, operation));
     node.sync();
     node.sent().into_iter().map(|(_, message)| message).collect()
 }
@@ -72,11 +77,11 @@ pub(super) fn messages_of(cart: &str, operation: Operation) -> Vec<Message> {
 #[test]
 fn queued_responses_are_handled_before_overdue_timers() {
     let view = view(3);
-    let mut nodes: Vec<SteppedShard> = (1..=3).map(|id| node(id, &view)).collect();
+    let mut nodes: Vec<Node> = (1..=3).map(|id| node(id, &view)).collect();
     let put_id = PutId(7);
     let operation =
         Operation::Put { context: None, put_id, time_us: 0, value: b"v".as_slice().into() };
-    let mut reply_rx = nodes[0].request(request("default", "k", operation));
+    let client = nodes[0].request(request("default", "k", operation));
     nodes[0].sync();
     let copies = nodes[0].sent();
     assert_eq!(copies.len(), 2, "one to each of the other owners");
@@ -91,10 +96,10 @@ fn queued_responses_are_handled_before_overdue_timers() {
         }
     }
     nodes[0].take_reports();
-    assert!(reply_rx.try_recv().is_err(), "the responses are still queued");
+    assert!(nodes[0].take_response(client).is_none(), "the responses are still queued");
     nodes[0].advance(STALL);
     nodes[0].turn();
-    let response = reply_rx.try_recv().expect("an answer").response;
+    let response = nodes[0].take_response(client).expect("an answer");
     assert!(matches!(response, Response::Written { slots: 2.., .. }), "{response}");
     let silent = |report: &Report| matches!(report, Report::Silent(_));
     assert!(!nodes[0].take_reports().iter().any(silent), "no peer timed out");
@@ -113,16 +118,16 @@ fn timer_reset_earlier_in_the_turn_does_not_fire() {
     let mut node = node(1, &view);
     let add = [Addition::new(AddId(1), "milk", 1)].into();
     let operation = Operation::Change { cancel: [].into(), add, context: None };
-    let mut reply_rx = node.request(request("carts", &name, operation));
+    let client = node.request(request("carts", &name, operation));
     assert_eq!(node.sent().len(), 1, "it is forwarded");
     // Both timers expire. The first switches to local coordination and resets the second.
     node.advance(STALL);
     node.turn();
     assert!(node.sent().len() > 1, "it is coordinated here");
-    assert!(reply_rx.try_recv().is_err(), "the deadline was reset");
+    assert!(node.take_response(client).is_none(), "the deadline was reset");
     node.advance(STALL);
     node.turn();
-    let response = reply_rx.try_recv().expect("the deadline has passed").response;
+    let response = node.take_response(client).expect("the deadline has passed");
     assert!(matches!(response, Response::Refused(_)), "{response}");
 }
 
@@ -146,19 +151,16 @@ fn page_requests_are_throttled_and_client_requests_are_not() {
     for message in requests.iter().chain(&requests) {
         source.deliver(NodeId(2), message.clone());
     }
-    source.shard.parts.throttle.slow_down();
+    source.io.page_pause = Duration::from_millis(10);
     source.turn();
     assert_eq!(source.sent().len(), 1, "one a turn");
     source.turn();
     assert_eq!(source.sent().len(), 0, "the next must wait");
-    let reply_rx = source.request(request("default", "k", Operation::GetLocal));
-    assert_eq!(
-        reply_rx.blocking_recv().map(|reply| reply.response.to_string().is_empty()),
-        Ok(false)
-    );
+    let client = source.request(request("default", "k", Operation::GetLocal));
+    assert!(source.take_response(client).is_some());
     let mut served = 1;
     while let Some(next) = source.shard.page_queue.next() {
-        source.shard.now = next;
+        source.io.now = next;
         source.turn();
         served += source.sent().len();
     }
@@ -173,25 +175,26 @@ fn add(id: u128, quantity: u32) -> Request {
 #[test]
 fn expired_and_abandoned_writes_are_not_started() {
     let mut node = node(1, &view(3));
-    let mut expired = node.queue(Request { timeout_ms: 1, ..add(1, 1) });
-    drop(node.queue(add(2, 1)));
+    let expired = node.queue(Request { timeout_ms: 1, ..add(1, 1) });
+    let abandoned = node.queue(add(2, 1));
+    node.io.abandoned.insert(abandoned);
     node.advance(Duration::from_millis(1));
     node.turn();
-    let response = expired.try_recv().expect("a reply").response;
+    let response = node.take_response(expired).expect("a reply");
     assert_eq!(response, Response::Refused(Refusal::Overloaded));
-    assert_eq!(node.shard.parts.replica.pending(), 0);
+    assert_eq!(node.replica().pending(), 0);
 }
 
 #[test]
 fn deadline_counts_from_arrival() {
     let mut node = node(1, &view(3));
-    let mut reply_rx = node.queue(add(1, 1));
+    let client = node.queue(add(1, 1));
     node.advance(Duration::from_secs(4));
     node.turn();
-    assert!(reply_rx.try_recv().is_err(), "it has one second left");
+    assert!(node.take_response(client).is_none(), "it has one second left");
     node.advance(Duration::from_secs(1));
     node.turn();
-    let response = reply_rx.try_recv().expect("a reply").response;
+    let response = node.take_response(client).expect("a reply");
     assert!(matches!(response, Response::Refused(Refusal::Unavailable { .. })), "{response}");
 }
 
@@ -202,46 +205,23 @@ fn waiting_additions_share_changes_and_keep_their_own_results() {
     let addition = |id| Request { quorum: Some(1), ..add(id, u32::from(id != INVALID)) };
     let replies: Vec<_> = (1..=60).map(|id| (id, node.queue(addition(id)))).collect();
     node.turn();
-    while node.shard.requests.next_due(node.shard.uptime()).is_some() {
+    while node.shard.requests.next_due(node.io.now).is_some() {
         node.turn();
         node.sync();
     }
-    for (id, mut reply_rx) in replies {
+    for (id, client) in replies {
         let expected = match id {
             INVALID => Response::Refused(Refusal::Quantity(0)),
             _ => Response::Written { slots: 1, nodes: 1, zones: 1 },
         };
-        assert_eq!(reply_rx.try_recv().expect("a reply").response, expected);
+        assert_eq!(node.take_response(client).expect("a reply"), expected);
     }
     let changes = node.sent().iter().filter(|(to, _)| *to == NodeId(2)).count();
     assert!(changes < 15, "{changes} changes were replicated");
-    let mut reply_rx = node.request(request("carts", "k", Operation::GetLocal));
-    let response = reply_rx.try_recv().expect("a reply").response;
+    let client = node.request(request("carts", "k", Operation::GetLocal));
+    let response = node.take_response(client).expect("a reply");
     let Response::Held { object, .. } = &response else { panic!("{response}") };
     assert_eq!(object.additions().len(), 59);
-}
-
-#[test]
-fn turn_serves_one_scan_after_its_requests_and_skips_abandoned_ones() {
-    let view = view(1);
-    let mut node = node(1, &view);
-    let addition = Request { quorum: Some(1), ..add(1, 1) };
-    let partition = view.partitions().of(&addition.key);
-    let mut pages = Vec::new();
-    for _ in 0..4 {
-        let (reply, page) = oneshot::channel();
-        let query = CopyQuery { partition, bucket: None, after: None, with_values: false };
-        node.inbox.notify(ShardEvent::Copies { query, reply }).expect("the shard is running");
-        pages.push(page);
-    }
-    pages.drain(..2);
-
-    let _client = node.request(addition);
-    let page = pages[0].try_recv().expect("a reply").expect("a page");
-    assert_eq!(page.copies.len(), 1, "the later addition came first");
-    assert!(pages[1].try_recv().is_err(), "one page per turn");
-    node.turn();
-    assert!(pages[1].try_recv().is_ok());
 }
 
 #[test]
@@ -266,6 +246,6 @@ fn records_of_one_step_reach_the_committer_together() {
     source.sent().into_iter().for_each(|(_, page)| joiner.deliver(NodeId(1), page));
     joiner.turn();
 
-    let sizes = joiner.commits.try_iter().map(|commit| commit.writes.len());
+    let sizes = joiner.io.commits.iter().map(|commit| commit.writes.len());
     assert_eq!(Vec::from_iter(sizes.filter(|size| *size > 0)), [3]);
 }

@@ -2,21 +2,21 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use cartwheel_protocol::Timer;
 
 /// Pending timers, indexed by name and by deadline.
-#[derive(Debug, Default)]
-pub(crate) struct Timers {
-    at: HashMap<Timer, Instant>,
-    queue: BTreeSet<(Instant, Timer)>,
+#[derive(Clone, Debug, Default)]
+pub(super) struct Timers {
+    at: HashMap<Timer, Duration>,
+    queue: BTreeSet<(Duration, Timer)>,
 }
 
 impl Timers {
     /// Sets a timer, or resets it.
-    pub(crate) fn set(&mut self, now: Instant, timer: Timer, after_ms: u32) {
+    pub(super) fn set(&mut self, now: Duration, timer: Timer, after_ms: u32) {
         let at = now + Duration::from_millis(after_ms.into());
         if let Some(before) = self.at.insert(timer, at) {
             self.queue.remove(&(before, timer));
@@ -25,25 +25,25 @@ impl Timers {
     }
 
     /// Cancels a timer, if it is set.
-    pub(crate) fn cancel(&mut self, timer: Timer) {
+    pub(super) fn cancel(&mut self, timer: Timer) {
         if let Some(at) = self.at.remove(&timer) {
             self.queue.remove(&(at, timer));
         }
     }
 
     /// Time at which the next timer is due.
-    pub(crate) fn next(&self) -> Option<Instant> {
+    pub(super) fn next(&self) -> Option<Duration> {
         self.queue.first().map(|(at, _)| *at)
     }
 
     /// Returns the timers due by `until`, earliest first, without removing them; see
     /// [`Timers::take`].
-    pub(crate) fn due(&self, until: Instant) -> Vec<(Instant, Timer)> {
+    pub(super) fn due(&self, until: Duration) -> Vec<(Duration, Timer)> {
         self.queue.iter().take_while(|(at, _)| *at <= until).copied().collect()
     }
 
     /// Removes and returns a due timer, unless it has since been cancelled or reset.
-    pub(crate) fn take(&mut self, (at, timer): (Instant, Timer)) -> Option<Timer> {
+    pub(super) fn take(&mut self, (at, timer): (Duration, Timer)) -> Option<Timer> {
         self.queue.remove(&(at, timer)).then(|| {
             self.at.remove(&timer);
             timer
@@ -62,14 +62,14 @@ mod tests {
         Timer::Deadline(RequestId { coordinator: run, caller: run, number })
     }
 
-    fn due(timers: &mut Timers, until: Instant) -> Vec<Timer> {
+    fn due(timers: &mut Timers, until: Duration) -> Vec<Timer> {
         timers.due(until).into_iter().filter_map(|due| timers.take(due)).collect()
     }
 
     #[test]
     fn timers_fire_in_order_when_they_are_due() {
         let mut timers = Timers::default();
-        let now = Instant::now();
+        let now = Duration::from_secs(1);
         timers.set(now, deadline(1), 30);
         timers.set(now, deadline(2), 10);
         timers.set(now, Timer::Handoff, 20);
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_timer_set_again_fires_once_at_the_later_time() {
         let mut timers = Timers::default();
-        let now = Instant::now();
+        let now = Duration::from_secs(1);
         timers.set(now, deadline(1), 10);
         timers.set(now, deadline(1), 50);
         assert_eq!(due(&mut timers, now + Duration::from_millis(49)), []);
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn cancelled_or_reset_timer_does_not_fire() {
         let mut timers = Timers::default();
-        let now = Instant::now();
+        let now = Duration::from_secs(1);
         timers.set(now, deadline(1), 10);
         timers.set(now, deadline(2), 20);
         timers.set(now, Timer::Handoff, 30);
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn zero_is_due_at_once() {
         let mut timers = Timers::default();
-        let now = Instant::now();
+        let now = Duration::from_secs(1);
         timers.set(now, Timer::Handoff, 0);
         assert_eq!(due(&mut timers, now), [Timer::Handoff]);
     }

@@ -5,23 +5,21 @@
 //! Only this shard writes its records and the cache is write-through, so entries are never stale.
 //! Scans bypass the cache, so that they detect corruption on disk, and evict a corrupt record.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cartwheel_protocol::{key::RecordKey, object::Entry, record::Record};
 use quick_cache::{Weighter, unsync::Cache};
 
+use super::{
+    engine_key,
+    rows::{self, Rows},
+};
 use crate::{
-    engine::EngineError,
-    store::{
-        engine_key,
-        rows::{self, Rows},
-    },
-    system::sleeps::Sleeps,
+    Limits,
+    engine::{Reader, StorageError},
 };
 
-/// A record is cached only if this many of its size fit, so that it cannot displace all others.
-const MIN_ENTRIES: u64 = 64;
 /// The assumed mean size of an entry, from which the cache decides how many evicted keys to track.
 const MEAN_ENTRY_BYTES: u64 = 4 << 10;
 /// The cache's memory per entry besides key and value: list links, counters and hash table slots.
@@ -31,8 +29,11 @@ const SLOT_BYTES: usize = 40;
 const ADMIT_ONE_IN: u32 = 17;
 
 /// The current state of some of a shard's keys.
+#[derive(Clone, Debug)]
 pub(super) struct RecordCache {
     entries: Cache<RecordKey, Cached, Size>,
+    /// The weight of the largest entry that is admitted.
+    max_weight: u64,
     /// The last state that was not admitted. A step nearly always writes the key that it has just
     /// read, and may read it twice.
     latest: Option<(RecordKey, Cached)>,
@@ -52,14 +53,15 @@ pub(super) struct Cached {
 }
 
 /// The state of a key that was read past the cache.
-pub(super) struct Loaded {
+#[derive(Clone, Debug)]
+pub struct Loaded {
     pub(super) cached: Cached,
     /// The duration of the reads, without decoding. Zero if they did not wait for the disk.
     pub(super) took: Duration,
 }
 
 /// Weighs an entry in bytes.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct Size;
 
 impl Weighter<RecordKey, Cached> for Size {
@@ -75,34 +77,40 @@ impl Cached {
         let heap = record.as_ref().map_or(0, heap_bytes) + rows.heap_bytes();
         Self { record, rows, weight: (slot + names + heap) as u64 }
     }
+}
 
-    /// Loads the state of `key`, calling `read` for each of its rows.
+impl Loaded {
+    /// Reads the committed state of `key`, as a prefetch does.
     ///
     /// # Errors
-    /// Returns [`EngineError::Corrupt`] if the record is corrupt, and passes on `read`'s errors.
-    pub(super) fn load(
+    /// Fails if the engine does, if the record is corrupt, or if it is committed meanwhile.
+    pub fn read(engine: &dyn Reader, key: &RecordKey) -> Result<Self, StorageError> {
+        Self::from_rows(key, |row| engine.timed_read(row))
+    }
+
+    /// Loads the state of `key`. `read` returns each of its rows, and how long that has waited.
+    pub(super) fn from_rows(
         key: &RecordKey,
-        read: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
-    ) -> Result<Loaded, EngineError> {
+        read: impl Fn(&[u8]) -> Result<(Option<Bytes>, Duration), StorageError>,
+    ) -> Result<Self, StorageError> {
         let mut took = Duration::ZERO;
-        let mut timed_read = |key: &[u8]| {
-            let began = Instant::now();
-            read(key).inspect(|_| took += began.elapsed())
+        let mut read_row = |key: &[u8]| {
+            let (row, waited) = read(key)?;
+            took += waited;
+            Ok::<_, StorageError>(row)
         };
         let at = engine_key(key);
-        let sleeps = Sleeps::of_this_thread();
-        let decoded = timed_read(&at)?.map(|main| rows::decode(&at, &main, timed_read));
+        let decoded = read_row(&at)?.map(|main| rows::decode(&at, &main, read_row));
         let (record, rows) = decoded.transpose()?.unzip();
-        let took = sleeps.waited(took);
-        Ok(Loaded { cached: Self::new(key, record, rows.unwrap_or_default()), took })
+        Ok(Self { cached: Cached::new(key, record, rows.unwrap_or_default()), took })
     }
 }
 
 impl RecordCache {
-    /// Creates a cache that uses at most about `bytes` of memory.
-    pub(super) fn with_capacity(bytes: u64) -> Self {
+    pub(super) fn new(limits: &Limits) -> Self {
+        let bytes = limits.cache_bytes;
         let entries = Cache::with_weighter((bytes / MEAN_ENTRY_BYTES) as usize, bytes, Size);
-        Self { entries, latest: None, turn: 0 }
+        Self { entries, max_weight: bytes / limits.min_cached_records, latest: None, turn: 0 }
     }
 
     pub(super) fn get(&self, key: &RecordKey) -> Option<&Cached> {
@@ -155,7 +163,7 @@ impl RecordCache {
     }
 
     fn fits(&self, cached: &Cached) -> bool {
-        cached.weight <= self.entries.capacity() / MIN_ENTRIES
+        cached.weight <= self.max_weight
     }
 
     fn admits(&mut self, cached: &Cached) -> bool {
@@ -215,7 +223,7 @@ mod tests {
     #[test]
     fn cache_is_never_stale_and_stays_within_its_size() {
         for bytes in [0, 50_000, 200_000] {
-            let mut cache = RecordCache::with_capacity(bytes);
+            let mut cache = RecordCache::new(&Limits { cache_bytes: bytes, ..Limits::default() });
             let mut stored = BTreeMap::<RecordKey, Cached>::new();
             for turn in 1..2_000_usize {
                 let key = key((turn * turn % 251) as u32);
@@ -239,7 +247,7 @@ mod tests {
 
     #[test]
     fn full_cache_admits_hot_records_and_few_cold_ones() {
-        let mut cache = RecordCache::with_capacity(200_000);
+        let mut cache = RecordCache::new(&Limits { cache_bytes: 200_000, ..Limits::default() });
         let mut is_admitted = |number: u32| {
             cache.write(key(number), Cached::new(&key(number), cart(5), Rows::default()));
             cache.forget_latest();

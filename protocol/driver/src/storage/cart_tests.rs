@@ -1,6 +1,6 @@
 //! Tests of large carts, which are stored as a head and a base.
 
-use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range};
 
 use cartwheel_protocol::{
     Timer,
@@ -11,49 +11,47 @@ use cartwheel_protocol::{
     record::HintTargets,
     vector_clock::{Actor, Dot, VersionVector},
     view::{ViewBump, ViewId},
-    wire_version::BASE_VERSION,
 };
-use proptest::{prelude::*, sample::Index};
+use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
 
-use super::*;
+use super::{
+    rows::{BASES, HEAD_VERSION, base_key},
+    *,
+};
 use crate::{
-    committer::{Watermarks, commit_round},
-    engine::{self, Batch, Engine, EngineKind, Layer, MemoryEngine, Options, Replaced},
-    store::{
-        Salvage,
-        rows::{BASES, HEAD_VERSION, base_key},
-        salvage::tests::empty_store,
-    },
+    commit::commit_round,
+    engine::{Replaced, testing::TestEngine},
 };
 
-const CACHE_BYTES: u64 = 64 << 20;
-
-/// A shard's storage, and the commits that it has sent since the committer's last round.
+/// A shard's storage, and the commits that it has sent since the last round.
 struct Fixture {
-    engine: Arc<dyn Engine>,
+    engine: TestEngine,
     storage: ShardStorage,
     queued: Vec<Commit>,
 }
 
 impl Fixture {
-    fn new(engine: Arc<dyn Engine>, wire_version: u8) -> Self {
-        let overlay = Overlay::new(engine.clone(), ShardId(0));
-        let mut storage = ShardStorage::new(overlay, ShardId(0), 1, Counter::noop());
+    fn new(engine: TestEngine, wire_version: u8) -> Self {
+        let mut storage = ShardStorage::new(ShardId(0), 1, &Limits::default());
         storage.set_wire_version(wire_version);
-        Self { engine, storage: storage.with_cache(CACHE_BYTES), queued: Vec::new() }
+        Self { engine, storage, queued: Vec::new() }
     }
 
     /// Stores cart 0 with 40 items in its base and one in its head.
-    fn with_cart(engine: Arc<dyn Engine>) -> Self {
-        let mut shard = Self::new(engine, HEAD_VERSION);
+    fn with_cart() -> Self {
+        let mut shard = Self::new(TestEngine::default(), HEAD_VERSION);
         assert_eq!(shard.write(0, Some(cart(0..40))).writes.len(), 2);
         assert_eq!(shard.write(0, Some(cart(0..41))).writes.len(), 1);
         shard.sync();
         shard
     }
 
+    fn records(&mut self) -> Records<'_> {
+        self.storage.over(&self.engine)
+    }
+
     fn write(&mut self, number: u8, record: Option<Record>) -> Commit {
-        self.storage.write(key(number), record);
+        self.records().write(key(number), record);
         self.storage.end_step();
         let commit = self.storage.take_commit().expect("a step has ended");
         self.queued.push(commit.clone());
@@ -62,27 +60,24 @@ impl Fixture {
 
     /// Commits the queued steps as one batch.
     fn sync(&mut self) {
-        let watermarks = Watermarks::new(1, Box::new(|_, _| {}));
-        commit_round(&*self.engine, &watermarks, mem::take(&mut self.queued)).expect("a commit");
-        self.storage.trim(self.storage.step());
+        let commit = |batch, _| self.engine.commit(batch);
+        let advance = |_, step| self.storage.trim(step);
+        commit_round(mem::take(&mut self.queued), 0, commit, advance).expect("a commit");
     }
 
-    /// Returns the size of every row, committed or not.
+    /// Returns every row, committed or not.
+    fn rows(&self) -> Vec<Entry> {
+        self.storage.overlay.scan(&self.engine, &[RECORDS], None, usize::MAX).expect("a scan")
+    }
+
+    /// Returns the size of every row.
     fn row_bytes(&self) -> BTreeMap<Bytes, usize> {
-        let rows = self.storage.overlay.scan(&[RECORDS], None, usize::MAX).expect("a scan");
         let size = |(key, value): Entry| (key.clone(), key.len() + value.expect("a row").len());
-        rows.into_iter().map(size).collect()
+        self.rows().into_iter().map(size).collect()
     }
 
     fn row(&self, key: &[u8]) -> Bytes {
         self.engine.read(key).expect("a read").expect("a row")
-    }
-
-    /// Replaces a row without the shard's knowledge.
-    fn tamper(&self, key: &Bytes, value: Option<Bytes>) {
-        let mut batch = Batch::new();
-        batch.write(key.clone(), value);
-        self.engine.commit(batch).expect("a commit");
     }
 }
 
@@ -276,23 +271,20 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig {
+        cases: 48,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
-    fn rows_behave_like_plain_storage(
-        kind in prop::sample::select(
-            &[EngineKind::Memory, EngineKind::Fjall, EngineKind::Sled][..]
-        ),
-        steps in prop::collection::vec((0..2_u8, step()), 1..150),
-    ) {
-        compare_with_plain_storage(kind, steps);
+    fn rows_behave_like_plain_storage(steps in prop::collection::vec((0..2_u8, step()), 1..150)) {
+        compare_with_plain_storage(steps);
     }
 }
 
-fn compare_with_plain_storage(kind: EngineKind, steps: Vec<(u8, Step)>) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let options = Options { fdatasync: false, ..Options::default() };
-    let engine = engine::open(kind, &kind.dir(dir.path()), &options).expect("a store");
+fn compare_with_plain_storage(steps: Vec<(u8, Step)>) {
+    let engine = TestEngine::default();
     let mut shard = Fixture::new(engine.clone(), BASE_VERSION);
     let mut plain = BTreeMap::<RecordKey, Record>::new();
     let mut durable = plain.clone();
@@ -311,7 +303,7 @@ fn compare_with_plain_storage(kind: EngineKind, steps: Vec<(u8, Step)>) {
                 write(edit.apply(&old.object).map(|object| Record { object, ..old }))
             }
             Step::Set(field, choice) => write(Some(field.set(old, choice))),
-            Step::Read => assert_eq!(shard.storage.read(&key), plain.read(&key)),
+            Step::Read => assert_eq!(shard.records().read(&key), plain.read(&key)),
             Step::Evict => shard.storage.cache.get_mut().remove(&key),
             Step::Sync => {
                 shard.sync();
@@ -324,8 +316,8 @@ fn compare_with_plain_storage(kind: EngineKind, steps: Vec<(u8, Step)>) {
             Step::Upgrade => shard.storage.set_wire_version(HEAD_VERSION),
         }
 
-        assert_eq!(scan(&shard.storage), scan(&plain));
-        let rows = shard.storage.overlay.scan(&[RECORDS], None, 99).expect("a scan");
+        assert_eq!(scan(&shard.records()), scan(&plain));
+        let rows = shard.rows();
         let is_head = |(_, row): &&Entry| row.as_ref().is_ok_and(|row| row[0] == HEAD_VERSION);
         let heads = rows.iter().filter(is_head).count();
         assert_eq!(rows.len(), plain.len() + heads, "every base has a head");
@@ -344,7 +336,7 @@ fn check_accounting(commit: &Commit, old: &BTreeMap<Bytes, usize>, new: &BTreeMa
 
 #[test]
 fn head_stays_small_and_base_mostly_live_while_a_cart_grows_and_shrinks() {
-    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    let mut shard = Fixture::with_cart();
     let [head, base] = row_keys();
     let mut rewrites = 0;
     for items in (42..100).map(|end| 0..end).chain((0..97).map(|start| start..100)) {
@@ -364,19 +356,19 @@ fn head_stores_a_write_that_keeps_the_number_of_entries_and_cancellations() {
         let entries = numbers.clone().map(|number| item(number, 8)).collect();
         record(entries, numbers.map(|number| AddId(u128::from(number + 100))).collect())
     };
-    let mut shard = Fixture::new(Arc::new(MemoryEngine::new()), HEAD_VERSION);
+    let mut shard = Fixture::new(TestEngine::default(), HEAD_VERSION);
     shard.write(0, Some(without(0)));
     for absent in 1..40 {
         assert_eq!(shard.write(0, Some(without(absent))).writes.len(), 1, "only the head");
         shard.sync();
-        let restarted = Fixture::new(shard.engine.clone(), HEAD_VERSION);
-        assert_eq!(restarted.storage.read(&key(0)), Stored::Found(without(absent)));
+        let mut restarted = Fixture::new(shard.engine.clone(), HEAD_VERSION);
+        assert_eq!(restarted.records().read(&key(0)), Stored::Found(without(absent)));
     }
 }
 
 #[test]
 fn pruned_clock_and_background_work_rewrite_the_base() {
-    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    let mut shard = Fixture::with_cart();
     assert_eq!(shard.write(0, Some(cart(0..39))).writes.len(), 2, "the clock has shrunk");
     assert_eq!(shard.write(0, Some(cart(0..40))).writes.len(), 1);
     shard.storage.begin_step(&Input::Timeout(Timer::Recover));
@@ -385,7 +377,7 @@ fn pruned_clock_and_background_work_rewrite_the_base() {
 
 #[test]
 fn encoding_of_a_head_is_frozen() {
-    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    let mut shard = Fixture::with_cart();
     let head = shard.write(0, Some(cart(1..42))).writes.remove(0).value.expect("a head");
     let hex: String = head.iter().map(|byte| format!("{byte:02x}")).collect();
     let frozen = "\
@@ -399,110 +391,79 @@ fn encoding_of_a_head_is_frozen() {
 }
 
 #[test]
-fn flipped_bit_in_either_row_is_corruption_on_both_engines() {
-    for kind in EngineKind::ON_DISK {
-        let dir = tempfile::tempdir().expect("a directory");
-        let options = Options { fdatasync: false, ..Options::default() };
-        let engine = engine::open(kind, &kind.dir(dir.path()), &options).expect("a store");
-        let shard = Fixture::with_cart(engine);
-        for row in row_keys() {
-            let intact = shard.row(&row);
-            for at in (0..intact.len()).step_by(7) {
-                shard.tamper(&row, flipped(&intact, at));
-                assert_eq!(scan(&shard.storage), [(key(0), Stored::Corrupt)], "{kind}, {at}");
-                assert_eq!(shard.storage.read(&key(0)), Stored::Corrupt, "{kind}, {at}");
-            }
-            shard.tamper(&row, Some(intact));
-            assert_eq!(shard.storage.read(&key(0)), Stored::Found(cart(0..41)));
+fn flipped_bit_in_either_row_is_corruption() {
+    let mut shard = Fixture::with_cart();
+    for row in row_keys() {
+        let intact = shard.row(&row);
+        for at in (0..intact.len()).step_by(7) {
+            shard.engine.set(&row, flipped(&intact, at));
+            assert_eq!(scan(&shard.records()), [(key(0), Stored::Corrupt)], "{at}");
+            assert_eq!(shard.records().read(&key(0)), Stored::Corrupt, "{at}");
         }
+        shard.engine.set(&row, Some(intact));
+        assert_eq!(shard.records().read(&key(0)), Stored::Found(cart(0..41)));
     }
 }
 
-/// Returns the faults of a fixture's cart: a row, its new value, and what a salvage still finds.
-fn faults() -> [(Bytes, Option<Bytes>, Option<Object>); 4] {
+/// Returns the faults of a fixture's cart: a row and its new value.
+fn faults() -> [(Bytes, Option<Bytes>); 4] {
     let [head, base] = row_keys();
-    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    let mut shard = Fixture::with_cart();
     let older_base = shard.write(0, Some(cart(0..30))).writes.remove(1).value;
     [
-        (head.clone(), flipped(&shard.row(&head), 0), Some(cart(0..40).object)),
-        (base.clone(), flipped(&shard.row(&base), 500), None),
-        (base.clone(), None, None),
-        (base, older_base, Some(cart(0..30).object)),
+        (head.clone(), flipped(&shard.row(&head), 0)),
+        (base.clone(), flipped(&shard.row(&base), 500)),
+        (base.clone(), None),
+        (base, older_base),
     ]
 }
 
 #[test]
 fn scan_evicts_a_cached_cart_with_a_bad_row_and_the_next_write_replaces_both_rows() {
-    for (row, value, _) in faults() {
+    for (row, value) in faults() {
         for (repair, rows) in [(None, 0), (Some(cart(0..1)), 1), (Some(cart(0..42)), 2)] {
-            let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
-            shard.tamper(&row, value.clone());
-            assert_eq!(shard.storage.read(&key(0)), Stored::Found(cart(0..41)), "it is cached");
+            let mut shard = Fixture::with_cart();
+            shard.engine.set(&row, value.clone());
+            assert_eq!(shard.records().read(&key(0)), Stored::Found(cart(0..41)), "it is cached");
             if row[0] == BASES {
                 assert_eq!(shard.write(0, Some(cart(0..42))).writes.len(), 1, "only the head");
             }
-            assert_eq!(scan(&shard.storage), [(key(0), Stored::Corrupt)]);
-            assert_eq!(shard.storage.read(&key(0)), Stored::Corrupt);
+            assert_eq!(scan(&shard.records()), [(key(0), Stored::Corrupt)]);
+            assert_eq!(shard.records().read(&key(0)), Stored::Corrupt);
 
             shard.write(0, repair.clone());
             shard.sync();
             let repaired = Vec::from_iter(repair.map(|record| (key(0), Stored::Found(record))));
-            assert_eq!((scan(&shard.storage), shard.row_bytes().len()), (repaired, rows));
-        }
-    }
-}
-
-#[test]
-fn salvage_never_returns_the_clock_of_a_head_without_its_base() {
-    let no_fault = (engine_key(&key(1)), None, Some(cart(0..41).object));
-    for (row, value, left) in faults().into_iter().chain([no_fault]) {
-        for kind in EngineKind::ON_DISK {
-            let dir = tempfile::tempdir().expect("a directory");
-            let engine = empty_store(dir.path(), kind, &Options::default());
-            Fixture::with_cart(engine).tamper(&row, value.clone());
-
-            let store = Salvage::open(dir.path(), &dir.path().join("copy")).expect("it opens");
-            let found = Vec::from_iter(store.records().map(|(_, object)| object));
-            assert_eq!(found, left.as_slice());
-            assert_eq!(store.corruption([]).is_some(), row_keys().contains(&row));
+            assert_eq!((scan(&shard.records()), shard.row_bytes().len()), (repaired, rows));
         }
     }
 }
 
 #[test]
 fn commit_between_the_two_reads_of_a_prefetch_is_not_corruption() {
-    let engine = Arc::new(MemoryEngine::new());
-    let shard = RefCell::new(Fixture::new(Fixture::with_cart(engine.clone()).engine, HEAD_VERSION));
+    let engine = Fixture::with_cart().engine;
+    let shard = RefCell::new(Fixture::new(engine.clone(), HEAD_VERSION));
     shard.borrow_mut().storage.begin_prefetch(key(0));
-    let read = Cached::load(&key(0), |row| {
+    let read = Loaded::from_rows(&key(0), |row| {
         if row[0] == BASES {
             shard.borrow_mut().write(0, Some(cart(0..80)));
             shard.borrow_mut().sync();
         }
-        engine.read(row)
+        engine.timed_read(row)
     });
     assert!(read.is_err(), "the rows do not match");
 
-    let mut storage = shard.into_inner().storage.with_cache(CACHE_BYTES);
-    storage.finish_prefetch(key(0), read.ok().map(Box::new));
-    assert_eq!(storage.read(&key(0)), Stored::Found(cart(0..80)));
-    assert!(storage.logged.borrow().is_empty());
+    let mut shard = shard.into_inner();
+    shard.storage.cache.get_mut().remove(&key(0));
+    shard.storage.finish_prefetch(key(0), read.ok().map(Box::new));
+    assert_eq!(shard.records().read(&key(0)), Stored::Found(cart(0..80)));
 }
 
 #[test]
 #[should_panic(expected = "the store cannot be read: the store's disk failed")]
 fn io_error_in_a_base_stops_the_node() {
-    struct FailingBases(MemoryEngine);
-
-    impl Layer for FailingBases {
-        fn below(&self) -> &dyn Engine {
-            &self.0
-        }
-
-        fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-            if key[0] == BASES { Err(io::Error::other("EIO").into()) } else { self.0.read(key) }
-        }
-    }
-
-    scan(&Fixture::with_cart(Arc::new(FailingBases(MemoryEngine::new()))).storage);
+    let mut shard = Fixture::with_cart();
+    // A scan gets the head from a range, so its first read is that of the base.
+    shard.engine.0.fails.set(true);
+    scan(&shard.records());
 }

@@ -30,19 +30,17 @@ use cartwheel_protocol::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    committer::Write,
+    commit::Write,
     engine::{
-        EngineError, Replaced,
+        Replaced, StorageError,
         checksum::{self, SEAL_BYTES},
     },
 };
 
 /// The wire version that introduced heads (U1), which is also their first byte.
-pub(crate) const HEAD_VERSION: u8 = 4;
+pub const HEAD_VERSION: u8 = 4;
 /// First byte of the bases' keys in the engine. Scans of the records do not see them.
-pub(crate) const BASES: u8 = super::RECORDS + 1;
-/// The size of the entries and cancellations from which a cart has two rows, in bytes.
-const MIN_SPLIT_BYTES: usize = 1 << 10;
+pub const BASES: u8 = super::RECORDS + 1;
 /// The encoded size of a typical addition, in bytes.
 const ADDITION_BYTES: usize = 40;
 
@@ -68,7 +66,7 @@ struct Difference {
 
 /// What the next write of a key must know about its rows. The default describes an absent key.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Rows {
+pub struct Rows {
     /// The size of the main row's key and value.
     main_bytes: usize,
     /// The head's difference, if the main row is a head.
@@ -93,14 +91,14 @@ pub(crate) struct Update {
 
 impl Rows {
     /// Describes a record's rows from its main row alone. Returns `None` if that is corrupt.
-    pub(crate) fn describe(key: &[u8], main: &[u8]) -> Option<Self> {
+    pub fn describe(key: &[u8], main: &[u8]) -> Option<Self> {
         let head = parse_head(checksum::verify(key, main).ok()?).ok()?;
         let difference = head.map(|head| Arc::new(head.difference));
         Some(Self { main_bytes: key.len() + main.len(), difference })
     }
 
     /// Returns the size of the keys and values of both rows.
-    pub(crate) fn stored_bytes(&self) -> usize {
+    pub fn stored_bytes(&self) -> usize {
         self.main_bytes + self.base_bytes()
     }
 
@@ -120,7 +118,7 @@ impl Rows {
 }
 
 /// Returns the engine key of the base of the record that has the engine key `key`.
-pub(crate) fn base_key(key: &[u8]) -> Bytes {
+pub fn base_key(key: &[u8]) -> Bytes {
     [&[BASES], &key[1..]].concat().into()
 }
 
@@ -128,13 +126,13 @@ pub(crate) fn base_key(key: &[u8]) -> Bytes {
 /// called with the key of its base. The record must not be written between the two reads.
 ///
 /// # Errors
-/// Returns [`EngineError::Corrupt`] if a row is invalid, or the base is missing or is not the
+/// Returns [`StorageError::Corrupt`] if a row is invalid, or the base is missing or is not the
 /// head's. Passes on the errors of `read`.
-pub(crate) fn decode(
+pub fn decode(
     key: &[u8],
     main: &[u8],
-    read: impl FnOnce(&[u8]) -> Result<Option<Bytes>, EngineError>,
-) -> Result<(Record, Rows), EngineError> {
+    read: impl FnOnce(&[u8]) -> Result<Option<Bytes>, StorageError>,
+) -> Result<(Record, Rows), StorageError> {
     let main_bytes = key.len() + main.len();
     let content = checksum::verify(key, main).map_err(corruption)?;
     let Some(Head { seen, own, hint_targets, corrupt, difference }) = parse_head(content)? else {
@@ -161,19 +159,20 @@ pub(crate) fn decode(
 /// Decodes a base on its own: an earlier state of the cart, with the vector clock that it had then.
 ///
 /// # Errors
-/// Returns [`EngineError::Corrupt`] if the row is invalid.
-pub(crate) fn decode_base(base_key: &[u8], base: &[u8]) -> Result<Object, EngineError> {
+/// Returns [`StorageError::Corrupt`] if the row is invalid.
+pub fn decode_base(base_key: &[u8], base: &[u8]) -> Result<Object, StorageError> {
     let content = checksum::verify(base_key, base).map_err(corruption)?;
     Ok(format::decode_record(content).map_err(corruption)?.object)
 }
 
 /// Returns the writes that replace the rows of `key` with `record`, or remove them. They use no
-/// encoding that is newer than `wire_version`.
+/// encoding that is newer than `wire_version`, and split no cart below `min_split_bytes`.
 pub(crate) fn encode(
     key: Bytes,
     record: Option<&Record>,
     previous: Previous<'_>,
     wire_version: u8,
+    min_split_bytes: usize,
 ) -> Update {
     // Both rows begin with their format version, which is not the 0xff that `Replaced` excludes.
     let replaced = |bytes: fn(&Rows) -> usize| {
@@ -183,7 +182,7 @@ pub(crate) fn encode(
         |value| Write { key: base_key(&key), value, replaced: replaced(Rows::base_bytes) };
 
     let splittable = record.filter(|_| wire_version >= HEAD_VERSION);
-    let limit = splittable.and_then(|record| max_difference_bytes(&record.object));
+    let limit = splittable.and_then(|record| max_difference_bytes(&record.object, min_split_bytes));
     let (value, difference, base) = if let Some((record, limit)) = record.zip(limit) {
         let (difference, base) = match previous.difference_to(&record.object, limit) {
             Some(difference) => (difference, None),
@@ -218,6 +217,7 @@ impl Previous<'_> {
         }
 
         let entries = toggle(&stored.entries, &changes(old.entries(), new.entries()));
+        mutant!(HeadSkipsEntries, let entries = mutants::unless_alike(stored, old, new, entries));
         let cancelled = toggle(&stored.cancelled, &changes(old.cancelled(), new.cancelled()));
         let fits = content_bytes(&entries, &cancelled) <= limit;
         fits.then_some(Difference { entries, cancelled, ..*stored })
@@ -257,7 +257,7 @@ fn encode_whole(key: &[u8], record: &Record) -> Bytes {
 }
 
 /// Parses the verified content of a main row. Returns `None` if it is not a head.
-fn parse_head(content: &[u8]) -> Result<Option<Head>, EngineError> {
+fn parse_head(content: &[u8]) -> Result<Option<Head>, StorageError> {
     let [HEAD_VERSION, head @ ..] = content else { return Ok(None) };
     postcard::from_bytes(head).map(Some).map_err(corruption)
 }
@@ -267,12 +267,12 @@ fn parse_head(content: &[u8]) -> Result<Option<Head>, EngineError> {
 /// With a limit of `d`, an addition of `a` bytes to a cart of `c` bytes writes `d / 2` for the head
 /// and `c * a / d` for the base on average, and the sum is least at `d = √(2ac)`. A removed entry
 /// counts in full, so the second bound keeps less than a quarter of a base dead.
-fn max_difference_bytes(object: &Object) -> Option<usize> {
+fn max_difference_bytes(object: &Object, min_split_bytes: usize) -> Option<usize> {
     if let Some((_, Entry::Value(_))) = object.entries().first() {
         return None;
     }
     let bytes = content_bytes(object.entries(), object.cancelled());
-    (bytes >= MIN_SPLIT_BYTES).then(|| (2 * ADDITION_BYTES * bytes).isqrt().min(bytes / 4))
+    (bytes >= min_split_bytes).then(|| (2 * ADDITION_BYTES * bytes).isqrt().min(bytes / 4))
 }
 
 /// Estimates the encoded size of entries and cancellations.
@@ -326,8 +326,24 @@ fn toggle<T: Clone + Ord>(mut set: &[T], changes: &[T]) -> Vec<T> {
     result
 }
 
-fn corruption(reason: impl ToString) -> EngineError {
-    EngineError::Corrupt(reason.to_string())
+fn corruption(reason: impl ToString) -> StorageError {
+    StorageError::Corrupt(reason.to_string())
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::{Difference, Dot, Entry, Object};
+
+    /// Returns `entries`, unless both objects have the same number of entries and the same last.
+    pub(super) fn unless_alike(
+        stored: &Difference,
+        old: &Object,
+        new: &Object,
+        entries: Vec<(Dot, Entry)>,
+    ) -> Vec<(Dot, Entry)> {
+        let outline = |object: &Object| (object.entries().len(), object.entries().last().cloned());
+        if outline(old) == outline(new) { stored.entries.clone() } else { entries }
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Tests of a shard's reads, writes and scans of records that have one row.
 
-use std::sync::Arc;
-
 use cartwheel_protocol::{
     bucket::BucketName,
     id::{Incarnation, NodeId},
@@ -12,7 +10,7 @@ use cartwheel_protocol::{
 };
 
 use super::*;
-use crate::engine::{Batch, Engine, Layer, MemoryEngine, Replaced, checksum};
+use crate::engine::{Replaced, testing::TestEngine};
 
 const SHARDS: u16 = 3;
 
@@ -27,34 +25,31 @@ fn record(counter: u64) -> Record {
     Record { own: Some(own), hint_targets, ..Record::default() }
 }
 
-fn storage<E: Engine>(engine: &Arc<E>, shard: u16) -> ShardStorage {
-    let overlay = Overlay::new(engine.clone(), ShardId(shard));
-    ShardStorage::new(overlay, ShardId(shard), SHARDS, Counter::noop())
+fn storage(shard: u16, cache_bytes: u64) -> ShardStorage {
+    ShardStorage::new(ShardId(shard), SHARDS, &Limits { cache_bytes, ..Limits::default() })
 }
 
 /// Commits the writes of the step to the engine.
-fn commit(engine: &MemoryEngine, storage: &mut ShardStorage) {
+fn commit(engine: &TestEngine, storage: &mut ShardStorage) {
     storage.end_step();
     let commit = storage.take_commit().expect("a step has ended");
-    let mut batch = Batch::new();
-    commit.writes.into_iter().for_each(|write| batch.write(write.key, write.value));
-    engine.commit(batch).expect("commit succeeds");
+    commit.writes.into_iter().for_each(|write| engine.set(&write.key, write.value));
     storage.trim(commit.step);
 }
 
 #[test]
 fn a_record_is_read_back_before_and_after_its_commit() {
-    let engine = Arc::new(MemoryEngine::new());
-    let mut storage = storage(&engine, 1);
-    assert_eq!(storage.read(&key(1, "k")), Stored::Absent);
-    storage.write(key(1, "k"), Some(record(5)));
+    let engine = TestEngine::default();
+    let mut storage = storage(1, 0);
+    assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Absent);
+    storage.over(&engine).write(key(1, "k"), Some(record(5)));
     assert!(storage.has_written());
-    assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(5)));
+    assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Found(record(5)));
     commit(&engine, &mut storage);
     assert!(!storage.has_written());
-    assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(5)));
-    storage.write(key(1, "k"), None);
-    assert_eq!(storage.read(&key(1, "k")), Stored::Absent);
+    assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Found(record(5)));
+    storage.over(&engine).write(key(1, "k"), None);
+    assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Absent);
 }
 
 #[test]
@@ -67,7 +62,8 @@ fn shrunk_and_removed_records_count_as_dead_bytes_whatever_was_read_before() {
     let small = Record::default();
     assert!(size(&large) > size(&small));
     for (cache_bytes, read) in [(0, "k"), (1 << 20, "k"), (0, "other")] {
-        let mut storage = storage(&Arc::new(MemoryEngine::new()), 1).with_cache(cache_bytes);
+        let engine = TestEngine::default();
+        let mut storage = storage(1, cache_bytes);
         for (written, dead_bytes) in [
             (Some(&large), 0),
             (Some(&large), 0),
@@ -75,8 +71,8 @@ fn shrunk_and_removed_records_count_as_dead_bytes_whatever_was_read_before() {
             (None, size(&small)),
             (None, 0),
         ] {
-            storage.read(&key(1, read));
-            storage.write(key(1, "k"), written.cloned());
+            storage.over(&engine).read(&key(1, read));
+            storage.over(&engine).write(key(1, "k"), written.cloned());
             storage.end_step();
             let commit = storage.take_commit().expect("a step has ended");
             assert_eq!(commit.dead_bytes, dead_bytes, "{read}, {written:?}");
@@ -88,15 +84,13 @@ fn shrunk_and_removed_records_count_as_dead_bytes_whatever_was_read_before() {
 fn write_claims_the_size_of_the_previous_write_and_nothing_about_a_corrupt_record() {
     let at = engine_key(&key(1, "k"));
     for (cache_bytes, read) in [(0, "k"), (1 << 20, "k"), (0, "other")] {
-        let engine = Arc::new(MemoryEngine::new());
-        let mut batch = Batch::new();
-        batch.write(at.clone(), Some(Bytes::from_static(b"a corrupt record")));
-        engine.commit(batch).expect("memory");
-        let mut storage = storage(&engine, 1).with_cache(cache_bytes);
+        let engine = TestEngine::default();
+        engine.set(&at, Some(Bytes::from_static(b"a corrupt record")));
+        let mut storage = storage(1, cache_bytes);
         let mut expected = Replaced::Unknown;
         for written in [Some(record(5)), Some(Record::default()), None, Some(record(6))] {
-            storage.read(&key(1, read));
-            storage.write(key(1, "k"), written);
+            storage.over(&engine).read(&key(1, read));
+            storage.over(&engine).write(key(1, "k"), written);
             storage.end_step();
             let write = storage.take_commit().expect("a step has ended").writes.remove(0);
             assert_eq!(write.replaced, expected, "{cache_bytes}, {read}");
@@ -108,70 +102,73 @@ fn write_claims_the_size_of_the_previous_write_and_nothing_about_a_corrupt_recor
 #[test]
 fn read_reports_the_same_size_with_and_without_the_cache() {
     for cache_bytes in [0, 1 << 20] {
-        let mut storage = storage(&Arc::new(MemoryEngine::new()), 1).with_cache(cache_bytes);
-        storage.write(key(1, "k"), Some(record(5)));
+        let engine = TestEngine::default();
+        let mut storage = storage(1, cache_bytes);
+        storage.over(&engine).write(key(1, "k"), Some(record(5)));
         storage.end_step();
         let commit = storage.take_commit().expect("a step has ended");
-        storage.read(&key(1, "k"));
-        assert_eq!(storage.read_bytes(), commit.bytes(), "{cache_bytes}");
+        let records = storage.over(&engine);
+        records.read(&key(1, "k"));
+        assert_eq!(records.read_bytes(), commit.bytes(), "{cache_bytes}");
     }
 }
 
 #[test]
 fn cache_is_write_through_and_scans_still_detect_corruption() {
-    let engine = Arc::new(MemoryEngine::new());
-    let mut storage = storage(&engine, 1).with_cache(1 << 20);
+    let engine = TestEngine::default();
+    let mut storage = storage(1, 1 << 20);
     for written in [Some(record(5)), None, Some(record(6)), Some(record(7))] {
-        storage.write(key(1, "k"), written.clone());
+        storage.over(&engine).write(key(1, "k"), written.clone());
         commit(&engine, &mut storage);
-        assert_eq!(storage.read(&key(1, "k")), written.map_or(Stored::Absent, Stored::Found));
+        assert_eq!(
+            storage.over(&engine).read(&key(1, "k")),
+            written.map_or(Stored::Absent, Stored::Found)
+        );
     }
-    let mut batch = Batch::new();
-    batch.write(engine_key(&key(1, "k")), Some(Bytes::from_static(b"garbage")));
-    engine.commit(batch).expect("memory");
-    assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(7)));
-    assert_eq!(storage.scan(&key(1, "k"), None, 1), [(key(1, "k"), Stored::Corrupt)]);
-    assert_eq!(storage.read(&key(1, "k")), Stored::Corrupt, "the scan has evicted it");
+    engine.set(&engine_key(&key(1, "k")), Some(Bytes::from_static(b"garbage")));
+    assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Found(record(7)));
+    assert_eq!(storage.over(&engine).scan(&key(1, "k"), None, 1), [(key(1, "k"), Stored::Corrupt)]);
+    assert_eq!(
+        storage.over(&engine).read(&key(1, "k")),
+        Stored::Corrupt,
+        "the scan has evicted it"
+    );
 }
 
 #[test]
 fn flipped_bit_reads_as_corrupt_not_absent() {
-    let engine = Arc::new(MemoryEngine::new());
-    let mut storage = storage(&engine, 1);
-    storage.write(key(1, "k"), Some(record(5)));
+    let engine = TestEngine::default();
+    let mut storage = storage(1, 0);
+    storage.over(&engine).write(key(1, "k"), Some(record(5)));
     commit(&engine, &mut storage);
     let at = engine_key(&key(1, "k"));
     let sealed = engine.read(&at).expect("memory").expect("the record");
     for byte in 0..sealed.len() {
         let mut bytes = sealed.to_vec();
         bytes[byte] ^= 1;
-        let mut batch = Batch::new();
-        batch.write(at.clone(), Some(bytes.into()));
-        engine.commit(batch).expect("memory");
-        assert_eq!(storage.read(&key(1, "k")), Stored::Corrupt, "byte {byte}");
-        let scanned = storage.scan(&RecordKey::start_of(Partition(1)), None, 9);
+        engine.set(&at, Some(bytes.into()));
+        assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Corrupt, "byte {byte}");
+        let scanned = storage.over(&engine).scan(&RecordKey::start_of(Partition(1)), None, 9);
         assert_eq!(scanned, [(key(1, "k"), Stored::Corrupt)], "byte {byte}");
     }
 }
 
 #[test]
 fn record_in_unknown_format_is_corrupt() {
-    let engine = Arc::new(MemoryEngine::new());
+    let engine = TestEngine::default();
     let at = engine_key(&key(1, "k"));
-    let mut batch = Batch::new();
-    batch.write(at.clone(), Some(checksum::seal(&at, &[250, 1, 2])));
-    engine.commit(batch).expect("memory");
-    assert_eq!(storage(&engine, 1).read(&key(1, "k")), Stored::Corrupt);
+    engine.set(&at, Some(checksum::seal(&at, &[250, 1, 2])));
+    assert_eq!(storage(1, 0).over(&engine).read(&key(1, "k")), Stored::Corrupt);
 }
 
 #[test]
 fn scan_returns_only_own_partitions_in_order() {
-    let engine = Arc::new(MemoryEngine::new());
-    let mut shards: Vec<ShardStorage> = (0..SHARDS).map(|s| storage(&engine, s)).collect();
+    let engine = TestEngine::default();
+    let mut shards: Vec<ShardStorage> = (0..SHARDS).map(|s| storage(s, 0)).collect();
     for partition in 0..12 {
         for name in ["a", "b", "c"] {
             let shard = &mut shards[partition as usize % 3];
-            shard.write(key(partition, name), Some(record(1)));
+            shard.over(&engine).write(key(partition, name), Some(record(1)));
             if name == "b" {
                 commit(&engine, shard);
             }
@@ -183,28 +180,29 @@ fn scan_returns_only_own_partitions_in_order() {
         .collect();
     expected.sort();
     for limit in 1..=13 {
-        let page = shards[1].scan(&RecordKey::start_of(Partition(0)), None, limit);
+        let page = shards[1].over(&engine).scan(&RecordKey::start_of(Partition(0)), None, limit);
         let keys: Vec<RecordKey> = page.into_iter().map(|(key, _)| key).collect();
         assert_eq!(keys, expected[..limit.min(12)], "limit {limit}");
     }
-    let from_within = shards[1].scan(&key(4, "b"), None, 3);
+    let from_within = shards[1].over(&engine).scan(&key(4, "b"), None, 3);
     assert_eq!(from_within.first().map(|(key, _)| key.clone()), Some(key(4, "b")));
-    assert_eq!(shards[1].scan(&key(11, "x"), None, 5), []);
-    let below = shards[1].scan(&RecordKey::start_of(Partition(0)), Some(Partition(4)), 99);
+    assert_eq!(shards[1].over(&engine).scan(&key(11, "x"), None, 5), []);
+    let below =
+        shards[1].over(&engine).scan(&RecordKey::start_of(Partition(0)), Some(Partition(4)), 99);
     assert!(below.iter().all(|(key, _)| key.partition == Partition(1)), "{below:?}");
     assert!(!below.is_empty());
 }
 
-/// An in-memory engine that injects an unreadable value, or a scan failure at a given key.
+/// An engine that injects an unreadable value, or a scan failure at a given key.
 struct Broken {
-    memory: MemoryEngine,
+    memory: TestEngine,
     value_of: Option<Bytes>,
     keys_at: Option<Bytes>,
 }
 
-impl Layer for Broken {
-    fn below(&self) -> &dyn Engine {
-        &self.memory
+impl Reader for Broken {
+    fn read(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.memory.read(key)
     }
 
     fn scan(
@@ -212,10 +210,10 @@ impl Layer for Broken {
         from: &[u8],
         until: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
+    ) -> Result<Vec<Entry>, StorageError> {
         let mut page = self.memory.scan(from, until, limit)?;
         if page.iter().any(|(key, _)| Some(key) == self.keys_at.as_ref()) {
-            return Err(EngineError::BadBlock("a page".to_owned()));
+            return Err(StorageError::BadBlock("a page".to_owned()));
         }
         for (key, value) in &mut page {
             if Some(&*key) == self.value_of.as_ref() {
@@ -227,24 +225,20 @@ impl Layer for Broken {
 }
 
 /// Returns an engine with the given faults and keys a, b and c in partitions 1 and 4 (shard 1).
-fn broken(value_of: Option<&RecordKey>, keys_at: Option<&RecordKey>) -> Arc<Broken> {
-    let memory = Arc::new(MemoryEngine::new());
-    let mut shard = storage(&memory, 1);
+fn broken(value_of: Option<&RecordKey>, keys_at: Option<&RecordKey>) -> Broken {
+    let memory = TestEngine::default();
+    let mut shard = storage(1, 0);
     for partition in [1, 4] {
         for name in ["a", "b", "c"] {
-            shard.write(key(partition, name), Some(record(1)));
+            shard.over(&memory).write(key(partition, name), Some(record(1)));
             commit(&memory, &mut shard);
         }
     }
-    drop(shard);
-    let memory = Arc::into_inner(memory).expect("the shard is gone");
-    let value_of = value_of.map(engine_key);
-    let keys_at = keys_at.map(engine_key);
-    Arc::new(Broken { memory, value_of, keys_at })
+    Broken { memory, value_of: value_of.map(engine_key), keys_at: keys_at.map(engine_key) }
 }
 
-fn found(engine: &Arc<Broken>, limit: usize) -> Vec<(RecordKey, bool)> {
-    let page = storage(engine, 1).scan(&RecordKey::start_of(Partition(1)), None, limit);
+fn found(engine: &Broken, limit: usize) -> Vec<(RecordKey, bool)> {
+    let page = storage(1, 0).over(engine).scan(&RecordKey::start_of(Partition(1)), None, limit);
     page.into_iter().map(|(key, stored)| (key, stored != Stored::Corrupt)).collect()
 }
 
@@ -269,9 +263,8 @@ fn scan_failure_stops_the_node() {
 
 #[test]
 fn next_own_returns_the_shards_next_partition() {
-    let engine = Arc::new(MemoryEngine::new());
     for shard in 0..SHARDS {
-        let storage = storage(&engine, shard);
+        let storage = storage(shard, 0);
         for partition in 0..20 {
             let next = storage.next_own(Partition(partition));
             let least = (partition + 1..).map(Partition).find(|p| storage.is_own(*p));

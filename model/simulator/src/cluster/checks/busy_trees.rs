@@ -97,7 +97,7 @@ impl Cluster {
 
     fn are_trees_known_equal(&self) -> bool {
         let processes = self.hosts.iter().filter_map(|host| host.process.as_ref());
-        let mut replicas = processes.flat_map(|of| &of.shards).map(|shard| &shard.replica);
+        let mut replicas = processes.flat_map(|of| &of.shards).map(|shard| shard.replica());
         replicas.all(|replica| replica.equal_exchanges() == replica.exchanges())
     }
 

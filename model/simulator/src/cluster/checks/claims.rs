@@ -7,7 +7,7 @@ use cartwheel_properties::{
     claims::{Step, check_backup, check_digest},
 };
 use cartwheel_protocol::{
-    Compared, CopyQuery, Effect, Input, Report,
+    Compared, CopyQuery, Effect, Input, Replica, Report,
     id::NodeId,
     key::RecordKey,
     object::Object,
@@ -33,6 +33,7 @@ impl Cluster {
         &mut self,
         host: usize,
         shard: u16,
+        replica: &Replica,
         input: &Input,
         effects: &[Effect],
     ) {
@@ -44,8 +45,7 @@ impl Cluster {
         let node = at.id();
         let Some(process) = &mut at.process else { return };
         let shards = process.shards.len() as u16;
-        let Shard { replica, view, time_ms, reads, receipts, .. } =
-            &mut process.shards[usize::from(shard)];
+        let Shard { view, time_ms, reads, receipts, .. } = &mut process.shards[usize::from(shard)];
         let time_ms = *time_ms;
         reads.note_input(view.as_deref(), input);
         let Some(view) = view else { return };
@@ -71,7 +71,7 @@ impl Cluster {
         let checked = checked.and(reads.check(node, view, storage, effects).map(drop));
         let settled = receipts.check(node, view, input, effects, &written, storage);
         let checked = checked.and(settled.map(drop));
-        let checked = checked.and(self.check_equal_pairs(host, shard, input, effects));
+        let checked = checked.and(self.check_equal_pairs(host, shard, replica, input, effects));
         self.record_violation(checked);
     }
 
@@ -81,12 +81,13 @@ impl Cluster {
         &mut self,
         host: usize,
         shard: u16,
+        replica: &Replica,
         input: &Input,
         effects: &[Effect],
     ) -> Result<(), Violation> {
         let at = &mut self.hosts[host];
         let Some(process) = &mut at.process else { return Ok(()) };
-        let Shard { replica, view, equal, .. } = &mut process.shards[usize::from(shard)];
+        let Shard { view, equal, .. } = &mut process.shards[usize::from(shard)];
 
         for (key, before, after) in at.disk.written() {
             let bucket = view.as_ref().and_then(|view| view.bucket(&key.key.bucket));

@@ -1,14 +1,15 @@
 //! Invariant checks, run after each step on the records that it touched.
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
-//! check the claims that nodes make, their identity, write availability, refusals, reap rounds,
-//! membership changes, agreement on views, barriers, progress during an outage, repair under
-//! continuous writes, and the cost of transfers.
+//! check the claims that nodes make, the driver's duties, identity, write availability, refusals,
+//! reap rounds, membership changes, agreement on views, barriers, progress during an outage, repair
+//! under continuous writes, and the cost of transfers.
 
 mod barriers;
 mod busy_trees;
 mod changes;
 mod claims;
+mod duties;
 mod identity;
 mod progress;
 mod quorums;
@@ -151,7 +152,7 @@ impl Cluster {
         let Some(view) = self.newest_view() else { return Ok(()) };
         for host in &self.hosts {
             let shards = host.process.iter().flat_map(|process| &process.shards);
-            for (tree, root) in shards.flat_map(|shard| shard.replica.trees()) {
+            for (tree, root) in shards.flat_map(|shard| shard.replica().trees()) {
                 let from = RecordKey::start_of(tree.partition);
                 let records = host.disk.records().range(&from..);
                 let records = records.take_while(|(key, _)| key.partition == tree.partition);

@@ -19,7 +19,7 @@ use cartwheel_protocol::{
 
 use super::object_of;
 use crate::{
-    DiskSpeed, Link, Network,
+    DiskSpeed, DriverSettings, Link, Network,
     cluster::{Cluster, Purpose},
     host::Host,
 };
@@ -158,6 +158,7 @@ impl Cluster {
         settings.encodes_messages = false;
         settings.network = Network::SOUND;
         settings.disk = DiskSpeed::SOUND;
+        settings.driver = DriverSettings::default();
         settings.zone_latency = ZoneLatency::default();
         self.watched = None;
         self.member_trace = None;
@@ -165,6 +166,7 @@ impl Cluster {
             self.set_link(from, to, Link::default());
         }
         for host in 0..self.hosts.len() {
+            self.hosts[host].disk.drop_store();
             self.pause(host, false);
             self.set_space(host, FreeSpace::Ample);
             if self.hosts[host].is_hung {

@@ -21,10 +21,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use crate::{
-    cluster::Cluster,
-    host::{PendingSync, Process},
-};
+use crate::{cluster::Cluster, host::Process};
 
 /// The minimum interval between probes triggered by timeouts, in microseconds.
 const PROBE_GAP_US: u64 = 500_000;
@@ -119,12 +116,12 @@ fn is_acknowledged(
 
     let coordinator = &process.shards[usize::from(shard)];
     let mut timer = coordinator.timers.keys().copied().find(is_probed_timer);
-    let mut replicas = [coordinator.replica.clone(), peer];
+    let mut replicas = [coordinator.replica().clone(), peer];
     let mut stores: [BTreeMap<RecordKey, Record>; 2] = Default::default();
 
     let mut inputs = VecDeque::from([(1, Input::View(view.clone()))]);
-    for (_, pending_sync) in &process.pending_syncs {
-        if let PendingSync::Shard(_, token @ SyncToken::Coordinated(id, _)) = pending_sync
+    for (_, token) in &coordinator.syncs {
+        if let SyncToken::Coordinated(id, _) = token
             && is_probed(id)
         {
             inputs.push_back((0, Input::Synced(token.clone())));

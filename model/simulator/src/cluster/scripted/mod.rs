@@ -23,7 +23,11 @@ use super::Cluster;
 #[derive(Clone, Debug)]
 pub(super) enum Part {
     Whole,
-    Shards(Vec<NodeEffect>),
+    Shards {
+        seen: Vec<NodeEffect>,
+        /// Whether messages and timers go through the event queue, instead of the script.
+        is_timed: bool,
+    },
     Membership(Vec<(usize, MemberEffect)>),
 }
 

@@ -34,8 +34,6 @@ pub struct Replicas {
     pub replies: BTreeMap<u64, Response>,
     cluster: Cluster,
     nodes: BTreeMap<NodeId, Node>,
-    /// Whether messages travel through the simulated links and event queue instead of `net`.
-    is_timed: bool,
 }
 
 /// Per-node state of the script.
@@ -94,10 +92,10 @@ impl Replicas {
 
     fn bootstrap(view: Arc<View>, settings: Settings, is_timed: bool) -> Self {
         let settings = Settings { mutant: mutants::enabled(), ..settings };
-        let cluster =
-            Cluster::bootstrap(settings, Part::Shards(Vec::new())).expect("a valid layout");
+        let part = Part::Shards { seen: Vec::new(), is_timed };
+        let cluster = Cluster::bootstrap(settings, part).expect("a valid layout");
         let (net, replies, nodes) = Default::default();
-        let mut replicas = Self { view: view.clone(), net, replies, cluster, nodes, is_timed };
+        let mut replicas = Self { view: view.clone(), net, replies, cluster, nodes };
         for member in view.layout().members() {
             replicas.start(member.id);
             replicas.adopt(member.id);
@@ -185,7 +183,7 @@ impl Replicas {
 
     /// Passes one input to a node. A stopped node ignores it.
     pub fn step(&mut self, id: NodeId, input: Input) -> Vec<NodeEffect> {
-        self.cluster.step_shard(host(id.0), 0, input);
+        self.cluster.notify(host(id.0), 0, self.cluster.event_for(input));
         self.take_effects()
     }
 
@@ -230,8 +228,7 @@ impl Replicas {
 
     /// Fires a timer that is set.
     pub fn fire(&mut self, id: NodeId, timer: Timer) -> Vec<NodeEffect> {
-        let set = self.process_mut(id).shards[0].timers.remove(&timer);
-        assert!(set.is_some(), "the timer is not set");
+        assert!(self.timers(id).any(|set| set == timer), "the timer is not set");
         self.step(id, Input::Timeout(timer))
     }
 
@@ -239,7 +236,8 @@ impl Replicas {
     pub fn crash(&mut self, id: NodeId, keep: usize) -> u64 {
         self.node_mut(id).wanted_round = None;
         self.host_mut(id).process = None;
-        self.host_mut(id).disk.crash(|_| keep as u64)
+        let mut rng = self.cluster.store_rng(host(id.0));
+        self.host_mut(id).disk.crash(|_| keep as u64, &mut rng)
     }
 
     /// Starts a process without a view. Incarnations are numbered cluster-wide.
@@ -248,7 +246,7 @@ impl Replicas {
         self.cluster.add_host(host(id.0), 0);
         let runs: u64 = self.cluster.hosts.iter().map(|host| host.runs).sum();
         self.cluster.spawn(host(id.0), Incarnation(runs + 1));
-        if self.is_timed {
+        if let Part::Shards { is_timed: true, .. } = self.cluster.part {
             for process in self.cluster.hosts.iter_mut().flat_map(|host| &mut host.process) {
                 process.connected = self.nodes.keys().map(|id| (*id, host(id.0))).collect();
             }
@@ -273,7 +271,7 @@ impl Replicas {
         let mut effects = Vec::new();
         for _ in 0..10_000 {
             let mut processes = self.cluster.hosts.iter().flat_map(|host| &host.process);
-            if self.net.is_empty() && processes.all(|process| process.pending_syncs.is_empty()) {
+            if self.net.is_empty() && processes.all(|process| process.shards[0].syncs.is_empty()) {
                 return effects;
             }
             for flight in std::mem::take(&mut self.net) {
@@ -313,7 +311,7 @@ impl Replicas {
 
     /// A node's replica, unless the node is down.
     pub fn replica(&self, id: NodeId) -> Option<&Replica> {
-        Some(&self.host(id).process.as_ref()?.shards[0].replica)
+        Some(self.host(id).process.as_ref()?.shards[0].replica())
     }
 
     /// Returns a node's pending timers, sorted.
@@ -323,18 +321,21 @@ impl Replicas {
 
     /// Returns the effects of the last action, and records its replies, messages and reap requests.
     fn take_effects(&mut self) -> Vec<NodeEffect> {
-        let Part::Shards(seen) = &mut self.cluster.part else { unreachable!("shards run") };
+        let Part::Shards { seen, is_timed } = &mut self.cluster.part else {
+            unreachable!("shards run")
+        };
+        let is_timed = *is_timed;
         let effects = std::mem::take(seen);
         for NodeEffect { node, effect } in effects.iter().cloned() {
             if let Effect::Reply { number, response } = effect {
                 self.replies.insert(number, response);
             } else if let Effect::Report(Report::Reap { view, page, floor, .. }) = effect {
                 self.node_mut(node).wanted_round = Some(WantedRound { view, page, floor });
-            } else if let (Effect::Send { to, message }, false) = (effect, self.is_timed) {
+            } else if let (Effect::Send { to, message }, false) = (effect, is_timed) {
                 self.net.push(Flight { from: node, to, message });
             }
         }
-        if !self.is_timed {
+        if !is_timed {
             self.cluster.events = Events::default();
         }
         effects

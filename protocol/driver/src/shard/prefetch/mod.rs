@@ -1,12 +1,9 @@
-//! Prefetch: while reads from disk are slow, a shard reads records on other threads before it runs
-//! the steps that need them, as TigerBeetle does.
+//! Prefetch: while reads from disk are slow, a shard has records read in the background before it
+//! runs the steps that need them, as TigerBeetle does.
 //!
 //! A request or a peer's message whose record is not in memory waits here until the record is in
 //! the cache. The shard meanwhile handles all other inputs. The core notices nothing: a step still
 //! reads from the engine if a prefetch has failed, and so it alone deals with errors (W1).
-//!
-//! **Detection.** On Linux, a read's duration counts only if its thread has slept. A busy core also
-//! makes reads slow, but more threads would only add to its load.
 //!
 //! **Order.** Inputs for one key keep their order, so that an owner does not see a gap between the
 //! changes of a cart. Everything else may overtake them, including views, barriers and reap rounds.
@@ -20,116 +17,86 @@
 //! Background work, which scans or names many keys, still reads on the shard's thread. It does so
 //! one page at a time, and the throttle lengthens its pauses when requests become slow.
 
-#[path = "../../../../../node/src/shard/readers.rs"]
-mod readers;
-
 use std::{
     collections::{HashMap, VecDeque},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use cartwheel_protocol::{Message, format, id::NodeId, key::RecordKey, queue::Shedder, view::View};
+use cartwheel_protocol::{
+    Message, format,
+    id::NodeId,
+    key::RecordKey,
+    queue::{Call, Shedder},
+    view::View,
+};
 
-pub(crate) use self::readers::{Fetched, Readers};
-use super::{Call, ShardStorage, pool::MAX_QUEUED_REQUESTS};
+use super::{Io, Usage};
 use crate::{
-    config::NodeConfig,
-    load::memory::{Memory, Part, Reservation},
+    Limits,
+    storage::{Loaded, ShardStorage},
 };
-
-/// Maximum number of concurrent reads per shard.
-const MAX_READS: usize = 32;
-/// The mean duration of a read at which prefetching starts. It stops at half of that. Handing a
-/// read to another thread costs the shard about a tenth of it.
-const SLOW_READ: Duration = Duration::from_micros(100);
-/// The number of reads over which [`RecentReads`] averages.
-const AVERAGED_READS: u32 = 64;
-/// The longest duration that a read counts with. One or two stalled reads do not make the disk seem
-/// slow.
-const MAX_SAMPLE: Duration = Duration::from_micros(2_500);
-/// The time that reading a byte may take without the disk, for copies and checksums.
-const NANOS_PER_BYTE: u64 = 2;
 
 /// An input whose step may read one record.
-pub(super) enum Arrival {
+#[derive(Clone, Debug)]
+pub(super) enum Arrival<C> {
     /// A client's request.
-    Request(Call),
+    Request(Call<C>),
     /// A peer's message, with its arrival time.
-    Message { from: NodeId, message: Message, at: Instant },
+    Message { from: NodeId, message: Message, at: Duration },
 }
 
 /// What a shard must do with an input that it has offered to the [`Prefetcher`].
-pub(super) enum Offered {
+pub(super) enum Offered<C> {
     /// Process it now.
-    Ready(Arrival),
+    Ready(Arrival<C>),
     /// Nothing: [`Prefetcher::start_reads`] or [`Prefetcher::finish`] returns it later.
     Waiting,
     /// Refuse or drop it.
-    Shed(Arrival),
-}
-
-/// The duration and size of a shard's recent reads from the engine.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct RecentReads {
-    mean: Duration,
-    is_slow: bool,
-    /// The size of the largest value, which decays with later reads.
-    max_bytes: usize,
+    Shed(Arrival<C>),
 }
 
 /// The inputs of one shard that wait for their records.
-pub(crate) struct Prefetcher {
+#[derive(Clone, Debug)]
+pub(super) struct Prefetcher<C> {
     me: NodeId,
     view: Option<Arc<View>>,
-    readers: Readers,
-    memory: Arc<Memory>,
-    /// The memory that the values of concurrent reads should stay within, in bytes.
-    max_read_bytes: usize,
+    limits: Limits,
     /// The inputs of each key that is being read or queued, in arrival order.
-    waiting: HashMap<RecordKey, Vec<(Arrival, Reservation)>>,
+    waiting: HashMap<RecordKey, Vec<Arrival<C>>>,
     /// The number of inputs in `waiting`.
     count: usize,
-    /// The limit on `count`.
-    capacity: usize,
-    /// The keys that wait for a thread.
+    /// The memory of those inputs.
+    usage: Usage,
+    /// The keys whose reads have not started.
     queue: VecDeque<RecordKey>,
     shedder: Shedder,
-    /// The origin of the shedder's times.
-    started: Instant,
 }
 
-impl RecentReads {
-    /// Adds a read of a value of `bytes`.
-    pub(super) fn with(self, took: Duration, bytes: usize) -> Self {
-        let waited = took.saturating_sub(Duration::from_nanos(NANOS_PER_BYTE * bytes as u64));
-        let mean = (self.mean * (AVERAGED_READS - 1) + waited.min(MAX_SAMPLE)) / AVERAGED_READS;
-        let is_slow = mean >= if self.is_slow { SLOW_READ / 2 } else { SLOW_READ };
-        let max_bytes = bytes.max(self.max_bytes - self.max_bytes / AVERAGED_READS as usize);
-        Self { mean, is_slow, max_bytes }
+impl<C> Arrival<C> {
+    /// Returns the part of `usage` that counts this input, and the input's size.
+    fn share_of<'a>(&self, usage: &'a mut Usage) -> (&'a mut usize, usize) {
+        match self {
+            Self::Request(call) => (&mut usage.requests, format::request_size_hint(&call.request)),
+            Self::Message { message, .. } => {
+                (&mut usage.messages, format::message_size_hint(message))
+            }
+        }
     }
 }
 
-impl Prefetcher {
+impl<C> Prefetcher<C> {
     /// Creates the prefetcher of one of the shards of the node `me`.
-    pub(crate) fn new(
-        me: NodeId,
-        config: &NodeConfig,
-        readers: Readers,
-        memory: Arc<Memory>,
-    ) -> Self {
+    pub(super) fn new(me: NodeId, limits: Limits) -> Self {
         Self {
             me,
             view: None,
-            readers,
-            max_read_bytes: memory.waiting_limit() / 4 / usize::from(config.shards),
-            memory,
+            limits,
             waiting: HashMap::new(),
             count: 0,
-            capacity: MAX_QUEUED_REQUESTS + config.message_queue,
+            usage: Usage::default(),
             queue: VecDeque::new(),
             shedder: Shedder::default(),
-            started: Instant::now(),
         }
     }
 
@@ -138,21 +105,29 @@ impl Prefetcher {
         self.view = Some(view.clone());
     }
 
+    /// Returns the memory of the waiting inputs.
+    pub(super) fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    /// Returns whether reads are slow, or inputs still wait.
+    pub(super) fn is_active(&self, storage: &ShardStorage) -> bool {
+        storage.recent_reads().is_slow || !self.waiting.is_empty()
+    }
+
     /// Decides whether an input must wait for its record, and if so queues the key.
-    pub(super) fn offer(&mut self, arrival: Arrival, storage: &mut ShardStorage) -> Offered {
-        let is_slow = storage.recent_reads().is_slow;
-        if !is_slow && self.waiting.is_empty() {
-            self.readers.stop();
+    pub(super) fn offer(&mut self, arrival: Arrival<C>, storage: &mut ShardStorage) -> Offered<C> {
+        if !self.is_active(storage) {
             return Offered::Ready(arrival);
         }
 
         let Some(key) = self.key_of(&arrival) else { return Offered::Ready(arrival) };
         // An input must not overtake those that already wait for the same key.
         let is_new = !self.waiting.contains_key(&key);
-        if is_new && (!is_slow || storage.is_in_memory(&key)) {
+        if is_new && (!storage.recent_reads().is_slow || storage.is_in_memory(&key)) {
             return Offered::Ready(arrival);
         }
-        if self.count >= self.capacity {
+        if self.count >= self.limits.max_waiting_inputs {
             return Offered::Shed(arrival);
         }
 
@@ -160,36 +135,73 @@ impl Prefetcher {
             storage.begin_prefetch(key.clone());
             self.queue.push_back(key.clone());
         }
-
-        let memory = match &arrival {
-            Arrival::Request(call) => {
-                self.memory.hold(Part::Requests, format::request_size_hint(&call.request))
-            }
-            Arrival::Message { message, .. } => {
-                self.memory.hold(Part::Messages, format::message_size_hint(message))
-            }
-        };
+        let (used, bytes) = arrival.share_of(&mut self.usage);
+        *used += bytes;
         self.count += 1;
-        self.waiting.entry(key).or_insert_with(|| Vec::with_capacity(1)).push((arrival, memory));
+        self.waiting.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(arrival);
         Offered::Waiting
+    }
+
+    /// Starts as many queued reads as may run, and returns the inputs that are shed instead. A read
+    /// counts until the shard has taken its result, so that results do not pile up in the inbox of
+    /// a blocked shard.
+    pub(super) fn start_reads(
+        &mut self,
+        io: &mut impl Io<Client = C>,
+        storage: &mut ShardStorage,
+        now: Duration,
+    ) -> Vec<Arrival<C>> {
+        let affordable = self.limits.max_read_bytes / storage.recent_reads().max_bytes.max(1);
+        let mut shed = Vec::new();
+        while self.running() < affordable.clamp(1, self.limits.max_reads)
+            && let Some(key) = self.queue.pop_front()
+        {
+            let mut waiting = self.waiting.remove(&key).expect("a queued key has waiting inputs");
+            shed.extend(waiting.extract_if(.., |arrival| self.sheds(io, arrival, now)));
+            if waiting.is_empty() {
+                storage.finish_prefetch(key, None);
+            } else {
+                self.waiting.insert(key.clone(), waiting);
+                io.prefetch(key);
+            }
+        }
+        if self.queue.is_empty() {
+            self.shedder.reset();
+        }
+        self.release(&shed);
+        shed
     }
 
     /// Caches the result of a read, and returns the inputs that have waited for it. The shard must
     /// process them before it offers another.
     pub(super) fn finish(
         &mut self,
-        fetched: Fetched,
+        key: RecordKey,
+        read: Option<Box<Loaded>>,
         storage: &mut ShardStorage,
-    ) -> impl ExactSizeIterator<Item = Arrival> + use<> {
-        self.readers.release(&fetched);
-        let waiting = self.waiting.remove(&fetched.key).expect("a read has waiting inputs");
-        self.count -= waiting.len();
-        storage.finish_prefetch(fetched.key, fetched.read);
-        waiting.into_iter().map(|(arrival, _)| arrival)
+    ) -> Vec<Arrival<C>> {
+        let waiting = self.waiting.remove(&key).expect("a read has waiting inputs");
+        self.release(&waiting);
+        storage.finish_prefetch(key, read);
+        waiting
+    }
+
+    /// Returns the number of reads that have started and not finished.
+    fn running(&self) -> usize {
+        self.waiting.len() - self.queue.len()
+    }
+
+    /// Stops counting inputs that no longer wait.
+    fn release(&mut self, arrivals: &[Arrival<C>]) {
+        self.count -= arrivals.len();
+        for arrival in arrivals {
+            let (used, bytes) = arrival.share_of(&mut self.usage);
+            *used -= bytes;
+        }
     }
 
     /// Returns the key of the record that an input's step is likely to read.
-    fn key_of(&self, arrival: &Arrival) -> Option<RecordKey> {
+    fn key_of(&self, arrival: &Arrival<C>) -> Option<RecordKey> {
         match arrival {
             Arrival::Request(call) => {
                 let view = self.view.as_ref()?;
@@ -202,45 +214,19 @@ impl Prefetcher {
         }
     }
 
-    /// Hands queued keys to the threads, and returns the inputs that are shed instead. A read
-    /// counts until the shard has taken its result, so that results do not pile up in the inbox of
-    /// a blocked shard.
-    pub(super) fn start_reads(&mut self, storage: &mut ShardStorage, now: Instant) -> Vec<Arrival> {
-        let affordable = self.max_read_bytes / storage.recent_reads().max_bytes.max(1);
-        let mut shed = Vec::new();
-        while self.readers.running() < affordable.clamp(1, MAX_READS)
-            && let Some(key) = self.queue.pop_front()
-        {
-            let mut waiting = self.waiting.remove(&key).expect("a queued key has waiting inputs");
-            let late = waiting.extract_if(.., |(arrival, _)| self.sheds(arrival, now));
-            shed.extend(late.map(|(arrival, _)| arrival));
-            if waiting.is_empty() {
-                storage.finish_prefetch(key, None);
-            } else {
-                self.waiting.insert(key.clone(), waiting);
-                self.readers.read(key);
-            }
-        }
-        if self.queue.is_empty() {
-            self.shedder.reset();
-        }
-        self.count -= shed.len();
-        shed
-    }
-
     /// Returns whether to shed an input whose key leaves the queue. A peer's write is kept, because
     /// its coordinator has performed it already.
-    fn sheds(&mut self, arrival: &Arrival, now: Instant) -> bool {
-        let (delay, timeout) = match arrival {
-            Arrival::Request(call) if call.reply.is_closed() => return true,
+    fn sheds(&mut self, io: &impl Io<Client = C>, arrival: &Arrival<C>, now: Duration) -> bool {
+        let (arrived, timeout) = match arrival {
+            Arrival::Request(call) if io.is_abandoned(&call.client) => return true,
             Arrival::Request(call) => {
-                (now - call.arrived, Duration::from_millis(call.request.timeout_ms.into()))
+                (call.arrived, Duration::from_millis(call.request.timeout_ms.into()))
             }
-            Arrival::Message { message, at, .. } if message.is_read() => (now - *at, Duration::MAX),
+            Arrival::Message { message, at, .. } if message.is_read() => (*at, Duration::MAX),
             Arrival::Message { .. } => return false,
         };
-        self.shedder.sheds_after(delay, timeout, self.queue.len(), now - self.started)
-            || delay >= timeout
+        let delay = now.saturating_sub(arrived);
+        self.shedder.sheds_after(delay, timeout, self.queue.len(), now) || delay >= timeout
     }
 }
 

@@ -1,0 +1,279 @@
+//! The I/O of a simulated shard during its turn, with the checks of each step.
+
+use std::time::Duration;
+
+use cartwheel_driver::{
+    commit::Commit,
+    shard::{Dropped, Event as ShardEvent, Io, Usage},
+    storage::ShardStorage,
+};
+use cartwheel_properties::panics;
+use cartwheel_protocol::{
+    Effect, Input, Message, Replica, Report, Timer, id::NodeId, key::RecordKey, queue::Call,
+    record::Stored, request::Response, wire_version::BASE_VERSION,
+};
+
+use super::{
+    Cluster, Observed,
+    adversary::RELEASE_AT_VIEW,
+    scripted::{NodeEffect, Part},
+};
+use crate::{
+    event::{Envelope, Event, Run},
+    host::{Process, Shard},
+};
+
+/// The cluster, as one of its shards sees it.
+pub(super) struct ShardIo<'a> {
+    cluster: &'a mut Cluster,
+    run: Run,
+    shard: u16,
+    /// The current step.
+    step: Step,
+}
+
+/// What the checks at the end of a step need to know of its input.
+#[derive(Default)]
+struct Step {
+    /// The input's text, if an entry is watched.
+    cause: Option<String>,
+    /// For a view, whether its epoch is new.
+    has_other_layouts: Option<bool>,
+    /// Whether it is a message that delivers cold values.
+    has_cold_copies: bool,
+}
+
+impl<'a> ShardIo<'a> {
+    pub(super) fn new(cluster: &'a mut Cluster, run: Run, shard: u16) -> Self {
+        Self { cluster, run, shard, step: Step::default() }
+    }
+
+    fn process(&self) -> &Process {
+        self.cluster.hosts[self.run.host].process.as_ref().expect("a process outlives its turn")
+    }
+
+    fn shard_mut(&mut self) -> &mut Shard {
+        self.cluster.shard_of(self.run, self.shard).expect("a process outlives its turn")
+    }
+
+    /// Shows an input to the checks and traces. Returns the size of a request's record.
+    fn begin_step(&mut self, input: &Input) -> usize {
+        let Self { run: Run { host, .. }, shard, .. } = *self;
+        self.step = Step::default();
+        let mut record_bytes = 0;
+        if let Input::Request { number, request } = input {
+            record_bytes = self.cluster.note_start(host, shard, *number, request);
+        } else if let Input::Message { from, message } = input {
+            let stale = &mut self.shard_mut().stale;
+            let found = stale.iter().position(|it| it == message).map(|at| stale.swap_remove(at));
+            self.cluster.transfers.is_delivering_stale = found.is_some();
+            self.step.has_cold_copies = self.cluster.count_cold_copies(*from, host, message);
+        }
+
+        let cluster = &mut *self.cluster;
+        cluster.check_input(host, shard, input);
+        self.step.cause = cluster.watched.is_some().then(|| input.to_string());
+        cluster.note_input(host, shard, input);
+        if let Some(behaviour) = &mut cluster.behaviour {
+            behaviour.input(cluster.hosts[host].id(), input);
+        }
+        if let Input::View(view) = input {
+            cluster.release_withheld(host, RELEASE_AT_VIEW);
+            self.step.has_other_layouts = Some(cluster.note_view(host, shard, view));
+        }
+        record_bytes
+    }
+
+    /// Runs the core on the host's disk.
+    fn run_step(
+        &mut self,
+        replica: &mut Replica,
+        storage: &mut ShardStorage,
+        input: &Input,
+        effects: &mut Vec<Effect>,
+    ) {
+        let shards = self.process().shards.len() as u16;
+        let waits = self.cluster.read_time(self.run.host);
+        let disk = &mut self.cluster.hosts[self.run.host].disk;
+        disk.access([self.shard, shards], storage, waits, |storage| {
+            panics::step(replica.id(), Some(input), || {
+                replica.step(storage, input.clone(), effects)
+            });
+        });
+    }
+
+    /// Counts the last step's reads and writes, and shows it to the recording and the observer.
+    fn record_step(&mut self, input: &Input, effects: &[Effect]) {
+        let cluster = &mut *self.cluster;
+        let at = &cluster.hosts[self.run.host];
+        cluster.traffic.reads += at.disk.reads.get();
+        cluster.transfers.writing_steps += u64::from(at.disk.written().next().is_some());
+        if let Input::Timeout(Timer::Handoff | Timer::HandoffPage | Timer::Transfer(_)) = input {
+            cluster.transfers.handoff_reads += at.disk.reads.get();
+        }
+        if let Some(behaviour) = &mut cluster.behaviour {
+            effects.iter().for_each(|effect| behaviour.effect(at.id(), effect));
+            for (key, _, stored) in at.disk.written() {
+                let record = if let Stored::Found(record) = stored { Some(record) } else { None };
+                behaviour.write(at.id(), key, record);
+            }
+            if let Some(activity) = at.disk.activity() {
+                behaviour.result(format_args!("the store of {} has had {activity}", at.id()));
+            }
+            behaviour.end_step(cluster.now_us);
+        }
+        if let Some(observe) = cluster.observer {
+            observe(Observed::Input(input));
+            effects.iter().map(Observed::Effect).for_each(observe);
+            at.disk.written().for_each(|(_, before, _)| observe(Observed::Stored(before)));
+        }
+    }
+
+    /// Holds the store at the oldest wire version for as long as its settings say.
+    fn maybe_forbid_heads(&mut self, storage: &mut ShardStorage) {
+        let from_us = self.cluster.settings.driver.store.map_or(0, |store| store.heads_from_us);
+        if self.cluster.now_us < from_us {
+            storage.set_wire_version(BASE_VERSION);
+        } else if let Some(view) = self.shard_mut().view.as_ref().filter(|_| from_us > 0) {
+            storage.set_wire_version(view.wire_version());
+        }
+    }
+}
+
+impl Io for ShardIo<'_> {
+    type Client = u64;
+
+    fn now(&self) -> Duration {
+        self.cluster.now()
+    }
+
+    fn cluster_time_ms(&mut self) -> u64 {
+        self.cluster.replica_time(self.run.host)
+    }
+
+    fn receive(&mut self) -> Option<ShardEvent<u64>> {
+        self.shard_mut().inbox.pop_front()
+    }
+
+    fn waiting_requests(&self) -> usize {
+        let inbox = &self.process().shards[usize::from(self.shard)].inbox;
+        inbox.iter().filter(|event| matches!(event, ShardEvent::Request(_))).count()
+    }
+
+    fn is_abandoned(&self, client: &u64) -> bool {
+        !self.process().calls.contains_key(client)
+    }
+
+    fn step(
+        &mut self,
+        replica: &mut Replica,
+        storage: &mut ShardStorage,
+        input: Input,
+        effects: &mut Vec<Effect>,
+    ) -> usize {
+        let Self { run: Run { host, .. }, shard, .. } = *self;
+        // The time has no effects, and so is neither traced nor checked.
+        if let Input::Time(time_ms) = input {
+            self.shard_mut().time_ms = time_ms;
+            self.cluster.observer.inspect(|observe| observe(Observed::Input(&input)));
+            self.run_step(replica, storage, &input, effects);
+            return 0;
+        }
+
+        let record_bytes = self.begin_step(&input);
+        self.maybe_forbid_heads(storage);
+        let disk = &mut self.cluster.hosts[host].disk;
+        disk.begin_step();
+        // The checks read the disk too.
+        disk.reads.set(0);
+        self.run_step(replica, storage, &input, effects);
+        self.record_step(&input, effects);
+
+        // Claims are checked against the storage as the step left it, before any effect runs.
+        let cluster = &mut *self.cluster;
+        cluster.check_store(host);
+        cluster.check_step(host, shard, replica, &input, effects);
+        cluster.note_duties(host, shard, effects);
+        for effect in effects.iter() {
+            if let Effect::Reply { number, response } = effect {
+                cluster.check_reply(host, *number, response);
+            }
+        }
+
+        // A script takes the replies and reports, and unless it is timed, it fires the timers.
+        if let Part::Shards { seen, is_timed } = &mut cluster.part {
+            let node = replica.id();
+            seen.extend(effects.iter().cloned().map(|effect| NodeEffect { node, effect }));
+            effects.retain(|effect| match effect {
+                Effect::Reply { .. } | Effect::Report(_) => false,
+                Effect::SetTimer { .. } | Effect::CancelTimer(_) => *is_timed,
+                Effect::Send { .. } | Effect::Sync(_) => true,
+            });
+        } else if let Input::Timeout(timer) = input {
+            cluster.maybe_plan_probe(host, timer);
+        }
+        record_bytes
+    }
+
+    fn send(&mut self, to: NodeId, message: Message) {
+        if message.claims_fitness() {
+            self.cluster.record_violation(self.cluster.check_fit(self.run, message.view()));
+        }
+        self.cluster.send(self.run.host, to, Envelope::Shard(Box::new(message)));
+    }
+
+    fn reply(&mut self, call: Call<u64>, response: Response) {
+        self.cluster.answer(self.run.host, &call, response);
+    }
+
+    fn report(&mut self, _: &Replica, report: Report) {
+        self.cluster.report(self.run.host, self.shard, report);
+    }
+
+    fn flush(&mut self, commit: Option<Commit>) {
+        if let Some(commit) = commit {
+            self.cluster.check_encodings(self.run.host, &commit);
+            self.cluster.hosts[self.run.host].disk.queue(commit);
+        }
+        self.cluster.maybe_sync(self.run.host);
+    }
+
+    fn prefetch(&mut self, key: RecordKey) {
+        self.shard_mut().prefetches += 1;
+        self.cluster.counts.prefetches += 1;
+        let at_us = self.cluster.prefetch_due_us(&mut self.cluster.store_rng(self.run.host));
+        let read = Event::Read { of: self.run, shard: self.shard, key: Box::new(key) };
+        self.cluster.events.add(at_us, read);
+    }
+
+    fn end_step(&mut self, _: &Replica) {
+        let host = self.run.host;
+        let cluster = &mut *self.cluster;
+        cluster.check_written(host);
+        cluster.maybe_inject_after_write(self.run);
+        self.step.has_other_layouts.into_iter().for_each(|has| cluster.check_reads(has));
+        if self.step.has_cold_copies {
+            cluster.count_needed_copies(host);
+        }
+        cluster.transfers.is_delivering_stale = false;
+        if let Some(cause) = self.step.cause.take() {
+            cluster.trace_entry(host, || cause);
+        }
+    }
+
+    fn note_dropped(&mut self, _: Dropped) {
+        self.cluster.counts.lost += 1;
+    }
+
+    fn note_usage(&mut self, usage: Usage) {
+        self.shard_mut().usage = usage;
+    }
+
+    fn has_room(&self) -> bool {
+        !self.cluster.is_out_of_memory(self.run.host)
+    }
+
+    fn page_pause(&mut self) -> Duration {
+        Duration::from_micros(self.cluster.settings.driver.page_pause_us)
+    }
+}

@@ -1,0 +1,36 @@
+//! The driver: everything between the protocol core and a node's I/O.
+//!
+//! It has no threads, clocks, sockets or files, so the node and the simulator both run it. A write
+//! passes through these modules, each of which imports only those below it:
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | [`shard`] | a turn: inputs, timers, the request queue, prefetches, and when to commit |
+//! | [`storage`] | records as checksummed rows, and their cache |
+//! | [`commit`] | uncommitted writes, and the round that makes them durable |
+//! | [`engine`] | values as the small entries of an engine's tree |
+//!
+//! The caller supplies the rest through three traits: [`shard::Io`] has the clock, the inbox and
+//! all outputs, [`engine::Reader`] reads committed values, and [`engine::Tree`] is the disk.
+
+#![warn(clippy::iter_over_hash_type)]
+
+/// Runs a statement if the named mutant is enabled; see [`cartwheel_protocol::mutants`].
+macro_rules! mutant {
+    ($($statement:tt)*) => {
+        #[cfg(feature = "mutants")]
+        cartwheel_protocol::mutant!($($statement)*);
+    };
+}
+
+pub mod commit;
+pub mod engine;
+mod limits;
+pub mod shard;
+pub mod storage;
+
+pub use limits::Limits;
+
+/// The path and text of each source file of this build. Only `cargo verify` links them.
+#[doc(hidden)]
+pub const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));
