@@ -11,7 +11,8 @@
 //!
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
-//! A change of code that only the simulator runs triples the share of its seeds.
+//! A change of code that only the simulator runs triples the share of its seeds. A change of the
+//! driver alone gets only the simulator's lanes, and only seeds that have a real store.
 //!
 //! The comparison with the baseline steers the rest. A preset or seed that behaves differently
 //! exercises the change, so it is explored again and more deeply. Where most jobs differ, fresh
@@ -22,11 +23,11 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_scenarios::{Fork, Scenario};
+use cartwheel_scenarios::{Fork, STORE_EVERY, Scenario};
 
 use crate::{
     job::{Catalogue, Job, PresetText},
-    subjects::SIMULATOR,
+    subjects::{DRIVER, SIMULATOR},
     verdict::counted,
 };
 
@@ -123,6 +124,8 @@ pub(crate) struct Schedule {
     catalogue: Catalogue,
     saved: Vec<Scenario>,
     favours_seeds: bool,
+    /// Whether only the driver has changed, so that the model has nothing to check.
+    is_driver_only: bool,
     is_focus_required: bool,
     tallies: [Tally; LANES.len()],
     /// The size of the search that was scheduled last.
@@ -159,11 +162,13 @@ impl Tally {
 
 impl Schedule {
     pub(crate) fn new(seed: u32, catalogue: Catalogue, subjects: &[String]) -> Self {
+        let is_driver_only = subjects == [DRIVER];
         Self {
             seed: seed.into(),
-            catalogue,
+            catalogue: if is_driver_only { Catalogue::default() } else { catalogue },
             saved: Vec::new(),
-            favours_seeds: subjects.iter().any(|subject| subject == SIMULATOR),
+            favours_seeds: subjects.iter().any(|subject| subject == SIMULATOR || subject == DRIVER),
+            is_driver_only,
             is_focus_required: false,
             tallies: Default::default(),
             last_search_states: 0,
@@ -190,6 +195,15 @@ impl Schedule {
 
     pub(crate) const fn tally(&self, lane: Lane) -> Tally {
         self.tallies[lane as usize]
+    }
+
+    /// Returns the lanes in each of which a pass needs a finished job, and a comparison too.
+    pub(crate) const fn sampled_lanes(&self) -> &'static [Lane] {
+        if self.is_driver_only {
+            &[Lane::Seeds]
+        } else {
+            &[Lane::Searches, Lane::Walks, Lane::Drawn, Lane::Seeds]
+        }
     }
 
     /// Returns the number of finished jobs.
@@ -258,6 +272,7 @@ impl Schedule {
         };
         let share = match lane {
             Lane::Crossings => 0,
+            Lane::Walks | Lane::Drawn if self.is_driver_only => 0,
             Lane::Focus if self.catalogue.focus.is_empty() => 0,
             Lane::Probes if self.catalogue.probes.is_empty() => 0,
             Lane::Searches if self.catalogue.searches.is_empty() => 0,
@@ -354,7 +369,10 @@ impl Schedule {
                 Job::Walk { preset, seed: first + number, steps }
             }
             Lane::Drawn => return (lane, Task::Draw(number)),
-            Lane::Seeds => Job::Simulate { seed: first + number, fork: None },
+            Lane::Seeds => {
+                let stride = if self.is_driver_only { STORE_EVERY } else { 1 };
+                Job::Simulate { seed: (first + number) * stride, fork: None }
+            }
             Lane::Saved => Job::Replay(Box::new(self.saved.pop().expect("the lane is open"))),
             Lane::DeeperWalks => {
                 let (preset, steps) = self.deeper_walks.pop_front().expect("the lane is open");
@@ -585,6 +603,19 @@ mod tests {
         let share = |subjects| Schedule::new(1, Catalogue::default(), subjects).share(Lane::Seeds);
         let subjects = [SIMULATOR.to_owned()];
         assert_eq!(share(&subjects), 3 * share(&[]));
+    }
+
+    #[test]
+    fn change_of_the_driver_alone_gets_only_seeds_with_a_real_store() {
+        let crossings = vec![Job::Exhaust { preset: preset("tiny"), max_states: 1 }];
+        let catalogue = Catalogue { all: vec![preset("only")], crossings, ..Catalogue::default() };
+        let mut schedule = Schedule::new(1, catalogue, &[DRIVER.to_owned()]);
+        assert_eq!(schedule.left_of_minimum(), ["32 simulations"]);
+        for _ in 0..10 {
+            let (_, task) = schedule.next();
+            let Task::Run(Job::Simulate { seed, .. }) = task else { panic!("{task:?}") };
+            assert!(Scenario::draw(seed).cluster.driver.is_some_and(|it| it.store.is_some()));
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ fn built_sources() -> BTreeMap<String, &'static str> {
     };
 
     let mut sources = BTreeMap::new();
-    for (directory, files) in CORE.into_iter().zip([protocol, atomic]) {
+    for (directory, files) in CORE.into_iter().zip([protocol, atomic, cartwheel_driver::SOURCES]) {
         let package = directory.trim_end_matches("src");
         sources.extend(files.iter().map(|(path, text)| (format!("{package}{path}"), *text)));
     }
@@ -49,8 +49,7 @@ mod tests {
     use crate::repository::Repository;
 
     #[test]
-    fn an_edited_added_or_deleted_file_of_either_crate_makes_the_build_stale() -> anyhow::Result<()>
-    {
+    fn an_edited_added_or_deleted_file_of_any_crate_makes_the_build_stale() -> anyhow::Result<()> {
         let sources = Repository::find()?.core_sources()?;
         assert_eq!(doubt(&sources), None);
         for directory in CORE {

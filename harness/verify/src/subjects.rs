@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 pub(crate) const ATOMIC: &str = "atomic";
 /// The subject of code that needs time, load or versions, which only the simulator has.
 pub(crate) const SIMULATOR: &str = "simulator";
+/// The subject of the driver, which the model does not run at all.
+pub(crate) const DRIVER: &str = "driver";
 
 /// Subjects, and the files below `protocol/` that concern them. A file without a row belongs to
 /// that of its own directory, so a new directory needs a row. Directories with several subjects
@@ -13,6 +15,17 @@ pub(crate) const SIMULATOR: &str = "simulator";
 const SUBJECTS: &[(&[&str], &[&str])] = &[
     (&[ATOMIC], &["atomic/src"]),
     (&[SIMULATOR], &["atomic/src/driver", "atomic/src/pacing.rs"]),
+    (
+        &[DRIVER],
+        &[
+            "driver/src",
+            "driver/src/commit",
+            "driver/src/engine",
+            "driver/src/shard",
+            "driver/src/shard/prefetch",
+            "driver/src/storage",
+        ],
+    ),
     (&["barriers"], &["src/replica/repair/barrier"]),
     (&["carts", SIMULATOR], &["src/client/cart"]),
     (&["corruption"], &["src/replica/repair/corruption"]),
@@ -160,7 +173,7 @@ mod tests {
         assert!(unmapped.is_empty(), "add these files to {}: {unmapped:?}", file!());
         found.insert(Subject::CROSSINGS);
         let subjects = Subject::all().iter().map(|subject| subject.name);
-        assert_eq!(found, subjects.chain([ATOMIC, SIMULATOR]).collect());
+        assert_eq!(found, subjects.chain([ATOMIC, DRIVER, SIMULATOR]).collect());
         Ok(())
     }
 
