@@ -128,7 +128,7 @@ fn hints_for_a_dead_owner_are_not_read_again_and_again() {
 
 fn settings(nodes: usize) -> Settings {
     let partitions = Partitions::new(32).expect("a power of two");
-    let mut settings = Settings { partitions, encodes_messages: true, ..Settings::new(1, nodes) };
+    let mut settings = Settings { partitions, encodes_messages: true, ..Settings::new(5, nodes) };
     let core = &mut settings.core;
     for limit in
         [&mut core.page_bytes, &mut core.handoff_page, &mut core.tree_page, &mut core.eager_bytes]

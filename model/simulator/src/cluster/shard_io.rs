@@ -61,7 +61,8 @@ impl<'a> ShardIo<'a> {
         let Self { run: Run { host, .. }, shard, .. } = *self;
         self.step = Step::default();
         let mut record_bytes = 0;
-        if let Input::Request { number, request } = input {
+        // A script has its own partitions, and judges the replies itself.
+        if let (Input::Request { number, request }, Part::Whole) = (input, &self.cluster.part) {
             record_bytes = self.cluster.note_start(host, shard, *number, request);
         } else if let Input::Message { from, message } = input {
             let stale = &mut self.shard_mut().stale;
