@@ -235,19 +235,7 @@ impl<O: Outbound> Io for NodeIo<O> {
     }
 
     fn note_usage(&mut self, usage: Usage) {
-        let charged = &mut self.charged;
-        for (part, charged, bytes, min_change) in [
-            (Part::InFlight, &mut charged.in_flight, usage.in_flight, MIN_CHANGE_BYTES),
-            (Part::Requests, &mut charged.requests, usage.requests, 1),
-            (Part::Messages, &mut charged.messages, usage.messages, 1),
-        ] {
-            if bytes.abs_diff(*charged) >= min_change {
-                let part = self.parts.memory.part(part);
-                part.add(bytes.saturating_sub(*charged));
-                part.leave(charged.saturating_sub(bytes));
-                *charged = bytes;
-            }
-        }
+        charge(&self.parts.memory, &mut self.charged, usage);
     }
 
     fn has_room(&self) -> bool {
@@ -264,5 +252,43 @@ impl<O: Outbound> Io for NodeIo<O> {
 
     fn page_pause(&mut self) -> Duration {
         self.parts.throttle.page_pause()
+    }
+}
+
+/// Adjusts what a shard has `charged` to the node's memory budget to its `usage`.
+fn charge(memory: &Memory, charged: &mut Usage, usage: Usage) {
+    for (part, charged, bytes, min_change) in [
+        (Part::InFlight, &mut charged.in_flight, usage.in_flight, MIN_CHANGE_BYTES),
+        (Part::Requests, &mut charged.requests, usage.requests, 1),
+        (Part::Messages, &mut charged.messages, usage.messages, 1),
+    ] {
+        if bytes.abs_diff(*charged) >= min_change {
+            let part = memory.part(part);
+            part.add(bytes.saturating_sub(*charged));
+            part.leave(charged.saturating_sub(bytes));
+            *charged = bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_usage_counts_against_the_budget_until_it_ends() {
+        const BUDGET: usize = 500 << 20;
+        let memory = Memory::new(BUDGET, 100 << 20);
+        let mut charged = Usage::default();
+        for usage in [
+            Usage { in_flight: BUDGET, ..charged },
+            Usage { requests: BUDGET, ..charged },
+            Usage { messages: BUDGET, ..charged },
+        ] {
+            charge(&memory, &mut charged, usage);
+            assert!(!memory.has_room(), "{usage:?}");
+            charge(&memory, &mut charged, Usage::default());
+            assert!(memory.has_room(), "{usage:?}");
+        }
     }
 }
