@@ -126,7 +126,9 @@ impl Difference {
         lines.extend(before[..before.len() - tail].iter().map(|it| line('-', it)));
         lines.extend(after[..after.len() - tail].iter().map(|it| line('+', it)));
         lines.extend(after[after.len() - tail..].iter().map(|it| line(' ', it)));
-        if self.before == self.after {
+        if self.before.is_empty() && self.after.is_empty() {
+            lines.push("  The run ends here in only one of the builds.".to_owned());
+        } else if self.before == self.after {
             lines.push("  An encoding differs in a field that this text does not show.".to_owned());
         }
         lines

@@ -162,13 +162,12 @@ impl Tally {
 
 impl Schedule {
     pub(crate) fn new(seed: u32, catalogue: Catalogue, subjects: &[String]) -> Self {
-        let is_driver_only = subjects == [DRIVER];
         Self {
             seed: seed.into(),
-            catalogue: if is_driver_only { Catalogue::default() } else { catalogue },
+            catalogue,
             saved: Vec::new(),
             favours_seeds: subjects.iter().any(|subject| subject == SIMULATOR || subject == DRIVER),
-            is_driver_only,
+            is_driver_only: false,
             is_focus_required: false,
             tallies: Default::default(),
             last_search_states: 0,
@@ -191,6 +190,12 @@ impl Schedule {
     /// Sets whether the presets of the changed subjects belong to the minimum exploration.
     pub(crate) fn with_required_focus(self, is_focus_required: bool) -> Self {
         Self { is_focus_required, ..self }
+    }
+
+    /// Sets whether only the driver has changed, which leaves out all presets.
+    pub(crate) fn with_driver_only(self, is_driver_only: bool) -> Self {
+        let catalogue = if is_driver_only { Catalogue::default() } else { self.catalogue };
+        Self { catalogue, is_driver_only, ..self }
     }
 
     pub(crate) const fn tally(&self, lane: Lane) -> Tally {
@@ -609,7 +614,7 @@ mod tests {
     fn change_of_the_driver_alone_gets_only_seeds_with_a_real_store() {
         let crossings = vec![Job::Exhaust { preset: preset("tiny"), max_states: 1 }];
         let catalogue = Catalogue { all: vec![preset("only")], crossings, ..Catalogue::default() };
-        let mut schedule = Schedule::new(1, catalogue, &[DRIVER.to_owned()]);
+        let mut schedule = Schedule::new(1, catalogue, &[]).with_driver_only(true);
         assert_eq!(schedule.left_of_minimum(), ["32 simulations"]);
         for _ in 0..10 {
             let (_, task) = schedule.next();

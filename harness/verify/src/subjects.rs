@@ -147,6 +147,11 @@ pub(crate) fn are_all_atomic(paths: &[String]) -> bool {
         && paths.iter().all(|path| is_modelled(path) || path.ends_with("/tests.rs"))
 }
 
+/// Returns whether there are changed files, and all of them are the driver's.
+pub(crate) fn are_all_driver(paths: &[String]) -> bool {
+    !paths.is_empty() && paths.iter().all(|path| path.starts_with("protocol/driver/"))
+}
+
 fn of_file(path: &str) -> Option<&'static [&'static str]> {
     let row = |path: &str| SUBJECTS.iter().find(|(_, paths)| paths.contains(&path));
     let path = path.strip_prefix("protocol/")?;
@@ -185,6 +190,14 @@ mod tests {
         assert!(are_all_atomic(&with("protocol/atomic/src/driver/tests.rs")));
         assert!(!are_all_atomic(&with("protocol/src/key.rs")));
         assert!(!are_all_atomic(&["protocol/atomic/src/config.rs".to_owned()]));
+    }
+
+    #[test]
+    fn any_file_of_the_core_beside_the_driver_needs_the_model() {
+        let with = |other| ["protocol/driver/src/lib.rs", other].map(str::to_owned);
+        assert!(are_all_driver(&with("protocol/driver/src/new/mod.rs")));
+        assert!(!are_all_driver(&with("protocol/src/new/mod.rs")));
+        assert!(!are_all_driver(&[]));
     }
 
     #[test]

@@ -352,6 +352,8 @@ fn explain_simulation(
     let json = serde_json::to_string_pretty(&scenario)? + "\n";
     fs::write(&file, json).with_context(|| file.display().to_string())?;
     let story = cartwheel_scenarios::explain(&scenario, &failure, None);
-    let text = format!("Shrunk to {}:\n\n{story}", file.display());
+    let file = file.display();
+    let replay = format!("cargo run --bin cartwheel-simulate -- --replay {file}");
+    let text = format!("Shrunk to {file}:\n\n{story}  replay   {replay}");
     Ok(Reply::Explained { text, job: Job::Replay(Box::new(scenario)) })
 }
