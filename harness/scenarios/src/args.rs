@@ -99,6 +99,9 @@ pub struct SimulateArgs {
     /// Is set as soon as the exit code must be 1.
     #[arg(skip)]
     pub is_violated: Arc<AtomicBool>,
+    /// Whether this is `cartwheel-simulate`, beside which `cartwheel` may be an older build.
+    #[arg(skip)]
+    pub is_standalone: bool,
 }
 
 /// A range of seeds, written as `1..10000`.
@@ -233,7 +236,16 @@ impl SimulateArgs {
 
     /// Returns the command that reruns a seed.
     fn rerun_command(&self, seed: Seed) -> String {
-        format!("cartwheel simulate --seed {seed}{}", self.with_mutant())
+        format!("{} --seed {seed}{}", self.command(), self.with_mutant())
+    }
+
+    /// Returns the start of a command that runs the same code again.
+    fn command(&self) -> &'static str {
+        match (self.is_standalone, &self.mutant) {
+            (false, _) => "cartwheel simulate",
+            (true, None) => "cargo run --bin cartwheel-simulate --",
+            (true, Some(_)) => "cargo run --features mutants --bin cartwheel-simulate --",
+        }
     }
 
     fn with_mutant(&self) -> String {
@@ -272,7 +284,7 @@ impl SimulateArgs {
         say(explain(&smallest, &failure, mutant).trim_end());
         if let Some(path) = saved {
             let mutant = self.with_mutant();
-            say(&format!("  replay   cartwheel simulate --replay {}{mutant}", path.display()));
+            say(&format!("  replay   {} --replay {}{mutant}", self.command(), path.display()));
         }
         1
     }
@@ -294,7 +306,8 @@ impl SimulateArgs {
             flags += &format!(" --shard {}/{shards}", shard + 1);
         }
         format!(
-            "unknown: {why} left out {count} of the seeds; to continue: cartwheel simulate {flags}"
+            "unknown: {why} left out {count} of the seeds; to continue: {} {flags}",
+            self.command()
         )
     }
 }

@@ -68,6 +68,10 @@ pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -
         line("pauses", &format!("stop only the disk, whose node is out of memory after {ms} ms"));
     }
 
+    if let Some(store) = scenario.cluster.driver.and_then(|driver| driver.store) {
+        line("store", &store.to_string());
+    }
+
     let actions = actions(scenario);
     line("actions", &format!("client operations and faults: {}", actions.len()));
     actions.iter().take(MAX_LINES).for_each(|action| line("", action));

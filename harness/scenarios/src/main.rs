@@ -29,10 +29,13 @@ struct Cli {
 fn main() -> ExitCode {
     // If an error cannot be printed, the exit code still reports it.
     let code = match Cli::try_parse() {
-        Ok(cli) => cartwheel_scenarios::run(&cli.args).unwrap_or_else(|error| {
-            let _ = writeln!(io::stderr(), "error: {}", printable(&format!("{error:#}")));
-            BAD_ARGUMENTS
-        }),
+        Ok(Cli { mut args }) => {
+            args.is_standalone = true;
+            cartwheel_scenarios::run(&args).unwrap_or_else(|error| {
+                let _ = writeln!(io::stderr(), "error: {}", printable(&format!("{error:#}")));
+                BAD_ARGUMENTS
+            })
+        }
         Err(error) => {
             record_output(error.print());
             if error.use_stderr() { BAD_ARGUMENTS } else { 0 }

@@ -101,6 +101,18 @@ pub struct StoreSettings {
     pub max_waiting_inputs: usize,
 }
 
+impl fmt::Display for StoreSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { cache_bytes, min_split_bytes, chunk_bytes, prefetch_us, .. } = self;
+        let prefetches = if *prefetch_us > 0 { "with" } else { "without" };
+        write!(
+            f,
+            "a cache of {cache_bytes} B {prefetches} prefetches, two rows for carts from \
+             {min_split_bytes} B, chunks of {chunk_bytes} B"
+        )
+    }
+}
+
 impl Default for DriverSettings {
     fn default() -> Self {
         let turn_inputs = Limits::default().turn_inputs;
