@@ -275,6 +275,8 @@ pub const SIMULATED: &[Mutant] = &[
     Mutant::TargetsOnlyCached,
     Mutant::StalePrefetchCached,
     Mutant::BackgroundSkipsCache,
+    Mutant::BatchEndsEarly,
+    Mutant::ShedWithoutReply,
 ];
 
 const fn caught(mutant: Mutant, preset: &'static str, property: Property) -> Caught {

@@ -457,6 +457,10 @@ mutants! {
     StalePrefetchCached = "stale-prefetch-cached" of "R4",
     /// Background writes leave the cache as it is.
     BackgroundSkipsCache = "background-skips-cache" of "R4",
+    /// A shard handles only the first message of a batch.
+    BatchEndsEarly = "batch-ends-early" of "R4",
+    /// A shard forgets a request that it sheds instead of prefetching its record.
+    ShedWithoutReply = "shed-without-reply" of "R4",
 }
 
 impl Mutant {

@@ -367,7 +367,7 @@ impl Disk {
         // Another flip could undo the first.
         if let Some(stored @ Stored::Found(_)) = self.records.get_mut(key) {
             *stored = Stored::Corrupt;
-            self.store.iter_mut().for_each(|store| store.corrupt(key, rng));
+            self.store.iter().for_each(|store| store.corrupt(key, rng));
         }
     }
 

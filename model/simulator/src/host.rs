@@ -113,6 +113,9 @@ pub(crate) struct Shard {
     pub(crate) next_turn_us: Option<u64>,
     /// The number of prefetches whose results have yet to reach the inbox.
     pub(crate) prefetches: usize,
+    /// The number of messages that have left the inbox, and were neither stepped nor dropped. It
+    /// omits page requests, of which the driver ignores duplicates.
+    pub(crate) held_messages: usize,
     /// The memory that the driver has last reported.
     pub(crate) usage: Usage,
     /// The timers that the replica has set, each with its time in microseconds.
@@ -142,6 +145,7 @@ impl Shard {
             inbox: VecDeque::new(),
             next_turn_us: None,
             prefetches: 0,
+            held_messages: 0,
             usage: Usage::default(),
             timers: BTreeMap::new(),
             syncs: VecDeque::new(),

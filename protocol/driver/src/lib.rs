@@ -1,4 +1,4 @@
-//! The driver: everything between the protocol core and a node's I/O.
+//! The driver: the code between one replica of the protocol core and its node's I/O.
 //!
 //! It has no threads, clocks, sockets or files, so the node and the simulator both run it. A write
 //! passes through these modules, each of which imports only those below it:
@@ -12,6 +12,9 @@
 //!
 //! The caller supplies the rest through three traits: [`shard::Io`] has the clock, the inbox and
 //! all outputs, [`engine::Reader`] reads committed values, and [`engine::Tree`] is the disk.
+//!
+//! Rule R4 states what the driver must do, and `cargo verify` checks a change of it. Put a new size
+//! or threshold into [`Limits`], so that the simulator can draw a small one.
 
 #![warn(clippy::iter_over_hash_type)]
 

@@ -9,8 +9,8 @@ use cartwheel_driver::{
 };
 use cartwheel_properties::panics;
 use cartwheel_protocol::{
-    Effect, Input, Message, Replica, Report, Timer, id::NodeId, key::RecordKey, queue::Call,
-    record::Stored, request::Response, wire_version::BASE_VERSION,
+    Effect, Input, Message, Priority, Replica, Report, Timer, id::NodeId, key::RecordKey,
+    queue::Call, record::Stored, request::Response, wire_version::BASE_VERSION,
 };
 
 use super::{
@@ -65,6 +65,7 @@ impl<'a> ShardIo<'a> {
         if let (Input::Request { number, request }, Part::Whole) = (input, &self.cluster.part) {
             record_bytes = self.cluster.note_start(host, shard, *number, request);
         } else if let Input::Message { from, message } = input {
+            self.shard_mut().held_messages -= usize::from(!is_page_request(message));
             let stale = &mut self.shard_mut().stale;
             let found = stale.iter().position(|it| it == message).map(|at| stale.swap_remove(at));
             self.cluster.transfers.is_delivering_stale = found.is_some();
@@ -141,6 +142,10 @@ impl<'a> ShardIo<'a> {
     }
 }
 
+fn is_page_request(message: &Message) -> bool {
+    message.priority() == Priority::Page
+}
+
 impl Io for ShardIo<'_> {
     type Client = u64;
 
@@ -153,7 +158,12 @@ impl Io for ShardIo<'_> {
     }
 
     fn receive(&mut self) -> Option<ShardEvent<u64>> {
-        self.shard_mut().inbox.pop_front()
+        let shard = self.shard_mut();
+        let event = shard.inbox.pop_front()?;
+        if let ShardEvent::Messages { messages, .. } = &event {
+            shard.held_messages += messages.iter().filter(|it| !is_page_request(it)).count();
+        }
+        Some(event)
     }
 
     fn waiting_requests(&self) -> usize {
@@ -262,7 +272,8 @@ impl Io for ShardIo<'_> {
         }
     }
 
-    fn note_dropped(&mut self, _: Dropped) {
+    fn note_dropped(&mut self, what: Dropped) {
+        self.shard_mut().held_messages -= usize::from(what == Dropped::Message);
         self.cluster.counts.lost += 1;
     }
 

@@ -24,12 +24,21 @@ const SLOW_READ: Duration = Duration::from_millis(5);
 const FAILED_PREFETCHES: f64 = 0.05;
 
 impl Cluster {
-    /// Puts an event into a shard's inbox, for its next turn.
+    /// Puts an event into a shard's inbox, for its next turn. As on a real node, consecutive
+    /// messages of one peer form a batch.
     pub(super) fn enqueue(&mut self, host: usize, shard: u16, event: ShardEvent<u64>) {
-        if let Some(at) = self.shard_mut(host, shard) {
-            at.inbox.push_back(event);
-            self.wake(host, shard);
+        let Some(Shard { inbox, .. }) = self.shard_mut(host, shard) else { return };
+        match (inbox.back_mut(), event) {
+            (
+                Some(ShardEvent::Messages { from: sender, messages: batch, at: arrived }),
+                ShardEvent::Messages { from, messages, at },
+            ) if *sender == from => {
+                batch.extend(messages);
+                *arrived = at;
+            }
+            (_, event) => inbox.push_back(event),
         }
+        self.wake(host, shard);
     }
 
     /// Gives a turn to a shard that has a new event, unless one is about to begin.

@@ -144,7 +144,7 @@ impl Store {
     }
 
     /// Flips a bit in one of the rows of `key`, or removes its base.
-    pub(crate) fn corrupt(&mut self, key: &RecordKey, rng: &mut Rng) {
+    pub(crate) fn corrupt(&self, key: &RecordKey, rng: &mut Rng) {
         let main = engine_key(key);
         let mut batch = Batch::new();
         for at in [base_key(&main), main] {

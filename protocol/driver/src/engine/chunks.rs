@@ -12,7 +12,8 @@
 //! 0x03 key                                 → nothing                an orphan marker
 //! ```
 //!
-//! Numbers are big-endian. The entries with the prefix 0x00 are the *heads*, which sort by key.
+//! Numbers are big-endian. The entries with the prefix 0x00 are the *heads* of values, which sort
+//! by key. They are unrelated to the head of a cart, which is a value here like any other.
 //!
 //! While sled applies a batch it frees no pages, neither replaced nor evicted ones: a batch with a
 //! 60 MiB value used ten times that much memory. Chunks are therefore written in small batches
@@ -202,4 +203,31 @@ pub fn end_of_heads() -> Vec<u8> {
 /// Strips the prefix from the entry key of a head or an orphan marker.
 pub(super) fn key_of(entry_key: &[u8]) -> &[u8] {
     entry_key.get(1..).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The simulator draws its own sizes, and reads back whatever tags were written.
+    #[test]
+    fn entries_of_both_engines_are_frozen() {
+        assert_eq!(head_key(b"k"), b"\x00k");
+        assert_eq!(orphan_marker_key(b"k"), b"\x03k");
+        for (format, inline, chunked, chunks) in [
+            (Format::SLED, &b"\x00v"[..], &b"\x01"[..], 1),
+            (Format::FJALL, b"v", b"\xffin pieces", 2),
+        ] {
+            assert_eq!(format.inline_head(&Bytes::from_static(b"v")), inline);
+            assert!(!format.must_chunk(&vec![0; 0xffff]) && format.must_chunk(&vec![0; 0x1_0000]));
+            assert_eq!(ChunkIndex::new(format, 0x2_4000, None).count(), 9);
+
+            let mut index = ChunkIndex::new(format, 0x2_4001, None);
+            index.flip_side(9);
+            assert_eq!(index.count(), 10);
+            assert_eq!(index.head(), [chunked, &[0, 0, 0, 0, 0, 2, 0x40, 1], &[0, 2]].concat());
+            assert_eq!(index.chunk_key(b"k", 8), [chunks, 0, 1, b'k', 0, 0, 0, 8, 0]);
+            assert_eq!(index.chunk_key(b"k", 9), [chunks, 0, 1, b'k', 0, 0, 0, 9, 1]);
+        }
+    }
 }

@@ -185,6 +185,7 @@ impl<C> Shard<C> {
                         break;
                     }
                     self.arrive(io, Arrival::Message { from, message, at });
+                    mutant!(BatchEndsEarly, break);
                 }
                 count
             }
@@ -430,6 +431,7 @@ impl<C> Shard<C> {
 
 /// Refuses a request, or drops a message, that cannot wait for a prefetch.
 fn shed<I: Io>(io: &mut I, arrival: Arrival<I::Client>) {
+    mutant!(ShedWithoutReply, if matches!(arrival, Arrival::Request(_)) => return);
     match arrival {
         Arrival::Request(call) if io.is_abandoned(&call.client) => {}
         Arrival::Request(call) => io.reply(call, Response::Refused(Refusal::Overloaded)),

@@ -8,13 +8,18 @@ use cartwheel_protocol::{
     id::{AddId, PutId, Zone},
     key::{Key, Partition, Partitions},
     object::Addition,
+    record::{Storage, Stored},
     request::{Operation, Request},
     ring::{Command as LayoutCommand, Layout, Member},
     view::{Change, View},
+    wire_version::BASE_VERSION,
 };
 
 use super::*;
-use crate::engine::testing::TestEngine;
+use crate::{
+    engine::{Reader, testing::TestEngine},
+    storage::rows::BASES,
+};
 
 /// A delay long enough for all of a request's timers to expire.
 const STALL: Duration = Duration::from_secs(60);
@@ -248,4 +253,67 @@ fn records_of_one_step_reach_the_committer_together() {
 
     let sizes = joiner.io.commits.iter().map(|commit| commit.writes.len());
     assert_eq!(Vec::from_iter(sizes.filter(|size| *size > 0)), [3]);
+}
+
+impl Node {
+    /// Adds enough items to the cart of [`add`] to give it two rows, and commits them.
+    fn fill_cart(&mut self) {
+        for id in 1..=60 {
+            self.request(Request { quorum: Some(1), ..add(id, 1) });
+            self.sync();
+        }
+    }
+
+    /// Returns the number of bases among the uncommitted writes.
+    fn written_bases(&self) -> usize {
+        let writes = self.io.commits.iter().flat_map(|commit| &commit.writes);
+        writes.filter(|write| write.key[0] == BASES).count()
+    }
+}
+
+#[test]
+fn large_cart_gets_two_rows_only_once_the_view_allows_it() {
+    let old = View::new(view(1).layout().clone()).with_wire_version(BASE_VERSION);
+    let mut node = node(1, &Arc::new(old));
+    node.fill_cart();
+    let bases = node.io.engine.scan(&[BASES], None, 1).expect("a scan");
+    assert_eq!(bases, []);
+
+    node.adopt(&Arc::new(view(1).bumped(NodeId(1))));
+    node.request(Request { quorum: Some(1), ..add(61, 1) });
+    assert_eq!(node.written_bases(), 1);
+}
+
+/// The sender of a page may drop its copy, so the receiver must not rely on an old base (rule R1).
+#[test]
+fn page_rewrites_the_base_of_a_cached_cart_and_a_client_does_not() {
+    let mut source = node(1, &view(1));
+    source.fill_cart();
+    let mut joiner = node(2, &view(1));
+    let key = view(1).place(add(1, 1).key);
+    let Stored::Found(record) = source.shard.storage.over(&source.io.engine).read(&key) else {
+        panic!("the cart was written")
+    };
+    joiner.shard.storage.over(&joiner.io.engine).write(key.clone(), Some(record));
+    joiner.shard.storage.end_step();
+    joiner.turn();
+    joiner.sync();
+
+    source.request(Request { quorum: Some(1), ..add(61, 1) });
+    assert_eq!(source.written_bases(), 0);
+    source.sync();
+
+    source.adopt(&joint_view());
+    joiner.adopt(&joint_view());
+    let mut bases = 0;
+    for _ in 0..100 {
+        joiner.sent().into_iter().for_each(|(_, request)| source.deliver(NodeId(2), request));
+        source.turn();
+        source.sync();
+        source.sent().into_iter().for_each(|(_, page)| joiner.deliver(NodeId(1), page));
+        joiner.turn();
+        bases += joiner.written_bases();
+        joiner.sync();
+    }
+    assert_eq!(bases, 1);
 }

@@ -2,8 +2,11 @@
 //!
 //! Every write first reads its record on each replica, and an engine lookup is slow even when the
 //! block is cached. Clones of a record share their memory, so a hit neither decodes nor allocates.
-//! Only this shard writes its records and the cache is write-through, so entries are never stale.
-//! Scans bypass the cache, so that they detect corruption on disk, and evict a corrupt record.
+//! Absent keys are cached too. Scans bypass the cache, so that they detect corruption on disk, and
+//! evict a corrupt record.
+//!
+//! **Invariant (R4):** nothing here is stale. Only this shard writes its records, a write replaces
+//! or removes every cached copy, and a prefetch that a write has overtaken is discarded.
 
 use std::time::Duration;
 

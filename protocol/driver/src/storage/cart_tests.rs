@@ -376,6 +376,11 @@ fn pruned_clock_and_background_work_rewrite_the_base() {
 }
 
 #[test]
+fn prefixes_of_keys_are_frozen() {
+    assert_eq!([COMMITS, MEMBERSHIP, &[RECORDS], &[BASES]], [[0], [1], [0x11], [0x12]]);
+}
+
+#[test]
 fn encoding_of_a_head_is_frozen() {
     let mut shard = Fixture::with_cart();
     let head = shard.write(0, Some(cart(1..42))).writes.remove(0).value.expect("a head");

@@ -1,5 +1,5 @@
-//! The driver's duties (rule R4): it stores what it is given, and reports timers and fsyncs neither
-//! early nor never.
+//! The driver's duties (rule R4): it stores what it is given, loses no input, and reports timers
+//! and fsyncs when they are due.
 
 use cartwheel_driver::commit::Commit;
 use cartwheel_properties::{Property, Violation};
@@ -89,18 +89,24 @@ impl Cluster {
     }
 
     /// Checks that nothing is forgotten in a shard whose next turn is at `due_us`.
-    pub(crate) fn check_turn(&mut self, host: usize, shard: u16, due_us: Option<u64>) {
+    pub(crate) fn check_turn(&mut self, host: usize, index: u16, due_us: Option<u64>) {
         let at = &self.hosts[host];
         let Some(process) = &at.process else { return };
-        let shard = &process.shards[usize::from(shard)];
+        let shard = &process.shards[usize::from(index)];
         if !shard.inbox.is_empty() {
             return;
         }
         let is_missed = |timer_us: &u64| due_us.is_none_or(|due_us| due_us > *timer_us);
+        let is_idle = shard.prefetches + shard.syncs.len() + shard.usage.in_flight == 0
+            && shard.replica().pending() == 0;
         if shard.syncs.front().is_some_and(|(step, _)| *step <= at.disk.synced_step) {
             self.violate_duty(host, "does not learn of an fsync that has completed");
         } else if shard.prefetches == 0 && shard.usage.requests + shard.usage.messages > 0 {
             self.violate_duty(host, "has inputs that wait for a prefetch, but none is running");
+        } else if shard.prefetches == 0 && shard.held_messages > 0 {
+            self.violate_duty(host, "loses a message without counting it as dropped");
+        } else if is_idle && process.calls.values().any(|of| *of == index) {
+            self.violate_duty(host, "is idle, although a client waits for its response");
         } else if self.counts.events.is_multiple_of(SEARCH_ONE_IN)
             && shard.timers.values().any(is_missed)
         {
