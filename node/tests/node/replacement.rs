@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use cartwheel_client::{NodeId, members::Command};
+use cartwheel_client::{
+    NodeId, Zone,
+    members::{Command, Member},
+};
 use cartwheel_node::{EngineKind, NodeError, set_aside_stores, store_id};
 use tokio::{net::TcpListener, time::timeout};
 
@@ -26,6 +29,14 @@ fn allow_joining(cluster: &mut Cluster, node: usize) {
     cluster.configs[node].name = Some(format!("n{}", node + 1));
     cluster.configs[node].seed = vec![cluster.configs[0].listen.to_string()];
     cluster.configs[node].join = true;
+}
+
+/// Waits until a node that has `seed` among its seeds has begun and ended a poll of them all.
+async fn await_poll(seed: &TcpListener) {
+    for _ in 0..2 {
+        let accepted = timeout(TIMEOUT, seed.accept()).await;
+        accepted.expect("the node keeps polling").expect("a connection");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,7 +99,6 @@ async fn seed_that_missed_a_join_is_no_proof_of_a_removal() {
     }
     cluster.restart(2).await.expect("it starts with the layout before the join");
 
-    // Seeds are asked in order, so a call to the second shows that the first has answered.
     let second_seed = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let seeds = [cluster.configs[2].listen, second_seed.local_addr().expect("an address")];
     allow_joining(&mut cluster, joiner);
@@ -97,7 +107,7 @@ async fn seed_that_missed_a_join_is_no_proof_of_a_removal() {
     let old = store_id(&data).expect("a store");
     fs::write(data.join("fjall/damaged"), "page 7").expect("a marker");
     let start = begin(&cluster.configs[joiner]);
-    timeout(TIMEOUT, second_seed.accept()).await.expect("in time").expect("a connection");
+    await_poll(&second_seed).await;
     drop(second_seed);
     assert_eq!(store_id(&data).expect("a store"), old, "the store was set aside without a decree");
 
@@ -105,6 +115,44 @@ async fn seed_that_missed_a_join_is_no_proof_of_a_removal() {
     cluster.restart(1).await.expect("its store is intact");
     cluster.put(joiner, start.await.expect("no panic").expect("a new node"));
     is_member(&client, id(&cluster, joiner)).await;
+}
+
+/// The first seed to respond knows the name only as that of the member's predecessor.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stale_namesake_does_not_stand_in_for_a_store_without_identity() {
+    let mut cluster = with_last_node_down(5).await;
+    let client = client(&cluster, &[0]).await;
+    let former = NodeId(id(&cluster, 2));
+    let namesake = cluster.join("n3", &[0]).await;
+    let current = NodeId(id(&cluster, namesake));
+    let address = cluster.configs[namesake].listen.to_string().into();
+    let new =
+        Member { id: current, name: "n3".into(), address, zone: Zone("z1".into()), weight: 1 };
+    change(&client, Command::Replace { old: former, new }).await;
+    for node in [namesake, 0, 1, 2, 3] {
+        cluster.kill(node).await;
+    }
+    cluster.restart(4).await.expect("it starts with the layout before the replacement");
+
+    let second_seed = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let seeds = [cluster.configs[4].listen, second_seed.local_addr().expect("an address")];
+    let config = &mut cluster.configs[namesake];
+    config.name = Some("n3".to_owned());
+    config.seed = seeds.map(|seed| seed.to_string()).into();
+    // Without `--join`, the new node becomes a member only if a decree has preceded its start.
+    config.join = false;
+    fs::write(config.data.join("node.toml"), "garbled").expect("a file");
+    let start = begin(config);
+    await_poll(&second_seed).await;
+    drop(second_seed);
+
+    for node in [0, 1, 3] {
+        cluster.restart(node).await.expect("its store is intact");
+    }
+    let started = timeout(TIMEOUT, start).await.expect("in time");
+    cluster.put(namesake, started.expect("no panic").expect("a new node"));
+    is_member(&client, id(&cluster, namesake)).await;
+    assert!(client.refresh().await.expect("a layout").member(current).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

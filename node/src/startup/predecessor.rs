@@ -1,0 +1,138 @@
+//! Predecessor: decides what the members' responses mean for a node whose store is unusable (rule
+//! I3). These decisions do no I/O; [`replacement`](super::replacement) acts on them.
+
+use std::collections::BTreeMap;
+
+use cartwheel_protocol::id::{ClusterId, NodeId};
+use cartwheel_rpc::members::Members;
+
+use crate::store::StoreId;
+
+/// Node whose store is unusable.
+#[derive(Clone, Debug)]
+pub(crate) struct Predecessor {
+    pub(crate) name: String,
+    /// The cluster and node id. `None` if the identity file is unreadable; the store may then be
+    /// that of any node with its name.
+    pub(crate) known: Option<(ClusterId, NodeId)>,
+}
+
+/// What one member's view calls for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Step {
+    /// A decree has admitted the successor, so the store is set aside.
+    SetAside,
+    /// The view lists this member, whose replacement must be staged.
+    Replace(NodeId),
+    /// The view lists no member that the store may belong to. That counts only once a majority
+    /// confirms the view, which may precede the node's join instead of following its removal.
+    Confirm,
+}
+
+impl Predecessor {
+    /// Identifies the node that used `store` in `cluster`, if it was bound to one.
+    pub(crate) fn of(store: StoreId, cluster: Option<ClusterId>) -> Self {
+        Self { name: store.name, known: cluster.map(|cluster| (cluster, store.id)) }
+    }
+
+    /// Returns the store's cluster, if its identity is readable.
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        self.known.map(|(cluster, _)| cluster)
+    }
+
+    /// Returns the next step towards a replacement by `successor`, or why `members` allows none.
+    ///
+    /// A name is looked up in each view anew. An id from a stale view may be that of a former
+    /// namesake, whose absence from later views says nothing about this store.
+    pub(super) fn next_step(&self, successor: NodeId, members: &Members) -> Result<Step, String> {
+        if members.lists(successor.0) {
+            return Ok(Step::SetAside);
+        }
+        if let Some((_, id)) = self.known {
+            return Ok(if members.lists(id.0) { Step::Replace(id) } else { Step::Confirm });
+        }
+
+        let name = &self.name;
+        let named = members.rows.iter().filter(|row| row.name == *name);
+        let mut nodes: Vec<u64> = named.map(|row| row.node).collect();
+        if nodes.is_empty() {
+            return Err(format!("its cluster has no node named {name}"));
+        }
+        nodes.retain(|node| members.lists(*node));
+        match nodes[..] {
+            [] => Ok(Step::Confirm),
+            [only] => Ok(Step::Replace(NodeId(only))),
+            [..] => Err(format!(
+                "several members are named {name}, and the store may belong to any of them; let \
+                 their change finish, or withdraw it"
+            )),
+        }
+    }
+}
+
+/// Checks that the nodes at these addresses belong to one cluster. A store without a readable
+/// identity cannot tell which of several clusters with a node of its name is its own.
+pub(super) fn check_one_cluster<'a>(
+    nodes: impl IntoIterator<Item = (ClusterId, &'a str)>,
+) -> Result<(), String> {
+    let clusters: BTreeMap<ClusterId, &str> = nodes.into_iter().collect();
+    if clusters.len() <= 1 {
+        return Ok(());
+    }
+    let parts = clusters.iter().map(|(cluster, address)| format!("{address} to {cluster}"));
+    Err(format!("its seeds belong to different clusters: {}", Vec::from_iter(parts).join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_rpc::members::{MemberStatus, ViewSeen};
+
+    use super::*;
+
+    const SUCCESSOR: NodeId = NodeId(9);
+
+    /// Returns a view in which all these nodes are named n3.
+    fn namesakes(listed: &[u64], draining: &[u64]) -> Members {
+        let row = |node: &u64| MemberStatus {
+            node: *node,
+            name: "n3".to_owned(),
+            weight: Some(1),
+            ..MemberStatus::default()
+        };
+        let rows = listed.iter().chain(draining).map(row).collect();
+        let view = Some(ViewSeen { draining: draining.to_vec(), ..ViewSeen::default() });
+        Members { rows, view, ..Members::default() }
+    }
+
+    fn n3(known: Option<(ClusterId, NodeId)>) -> Predecessor {
+        Predecessor { name: "n3".to_owned(), known }
+    }
+
+    #[test]
+    fn store_without_identity_may_belong_to_any_member_of_its_name() {
+        let step = |listed, draining| n3(None).next_step(SUCCESSOR, &namesakes(listed, draining));
+        assert_eq!(step(&[3], &[]), Ok(Step::Replace(NodeId(3))));
+        assert_eq!(step(&[6], &[3]), Ok(Step::Replace(NodeId(6))));
+        assert_eq!(step(&[], &[3]), Ok(Step::Confirm));
+        assert_eq!(step(&[6, 9], &[3]), Ok(Step::SetAside));
+        assert!(step(&[3, 6], &[]).expect_err("it is ambiguous").contains("several members"));
+        assert!(step(&[], &[]).expect_err("the seeds may be wrong").contains("no node named n3"));
+    }
+
+    #[test]
+    fn store_with_an_identity_ignores_its_namesakes() {
+        let old = n3(Some((ClusterId(1), NodeId(3))));
+        assert_eq!(
+            old.next_step(SUCCESSOR, &namesakes(&[3, 6], &[])),
+            Ok(Step::Replace(NodeId(3)))
+        );
+        assert_eq!(old.next_step(SUCCESSOR, &namesakes(&[6], &[3])), Ok(Step::Confirm));
+    }
+
+    #[test]
+    fn seeds_must_agree_on_the_cluster() {
+        assert_eq!(check_one_cluster([(ClusterId(1), "a:1"), (ClusterId(1), "b:1")]), Ok(()));
+        let two = check_one_cluster([(ClusterId(1), "a:1"), (ClusterId(2), "b:1")]);
+        assert!(two.expect_err("they differ").contains("different clusters: a:1 to"));
+    }
+}
