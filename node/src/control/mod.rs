@@ -506,11 +506,12 @@ impl Control {
             return;
         }
         match now.standing {
-            Standing::Removed | Standing::Draining => tracing::warn!(
+            Standing::Draining => tracing::warn!(
                 "this node was removed from the cluster: it hands off its data and accepts no \
-                 requests; after that, a restart with --name, --seed and --join adds it as a new \
-                 node, unless a member has its name"
+                 requests; keep it running until `cartwheel wait` succeeds"
             ),
+            // The advice depends on the store, which `server::removal` reads on another thread.
+            Standing::Removed => {}
             Standing::NoView | Standing::Joining => tracing::info!("this node is not a member yet"),
             Standing::Member => tracing::info!("this node is a member"),
         }

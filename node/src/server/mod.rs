@@ -21,6 +21,7 @@ pub(crate) mod join;
 mod peer;
 pub(crate) mod problems;
 mod refusals;
+pub(crate) mod removal;
 mod responses;
 #[cfg(test)]
 pub(crate) mod scripted;
