@@ -80,7 +80,8 @@ impl Client {
     /// Connects to a cluster with the default configuration.
     ///
     /// `addresses` are seed nodes, as `host:port`. The client fetches the layout from the first one
-    /// that responds and discovers the other nodes from it.
+    /// that responds and discovers the other nodes from it. A host name may stand for several
+    /// nodes, which are all tried unless [`ConnectOptions::address_translator`] is set.
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no seed returns a layout.

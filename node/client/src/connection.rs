@@ -2,6 +2,7 @@
 
 use std::{
     fmt, io,
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -79,6 +80,18 @@ impl ConnectOptions {
         if self.address_translator.is_none() {
             names::await_some(addresses, enough).await;
         }
+    }
+
+    /// Begins to look up `addresses` again, unless they are translated.
+    pub(crate) fn refresh_names(&self, addresses: &[String]) {
+        if self.address_translator.is_none() {
+            addresses.iter().for_each(|address| drop(names::resolve(address)));
+        }
+    }
+
+    /// Returns what `address` last resolved to, or nothing if it is translated.
+    pub(crate) fn cached_addresses(&self, address: &str) -> Vec<SocketAddr> {
+        if self.address_translator.is_none() { names::cached(address) } else { Vec::new() }
     }
 
     /// Returns the `host:port` to dial for `address`.

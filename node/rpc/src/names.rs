@@ -4,16 +4,23 @@
 //! take. A process therefore waits only for the first lookup of a name. Afterwards every dial
 //! refreshes the name in the background, and uses its last addresses unless the answer is prompt.
 //! A stale address is harmless, because the handshake identifies the node (rule I1).
+//!
+//! A dial ends at the first address that accepts it. The name of a seed may stand for many nodes,
+//! so seeds are [expanded](expand) first (rule I2).
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{SocketAddr, ToSocketAddrs},
     thread,
     time::Duration,
 };
 
-use futures::{StreamExt, future::ready, stream::FuturesUnordered};
+use futures::{
+    StreamExt,
+    future::{join_all, ready},
+    stream::FuturesUnordered,
+};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::watch,
@@ -29,7 +36,9 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(50);
 /// The maximum number of cached names.
 const MAX_NAMES: usize = 4_096;
 
-static SYSTEM: Resolver = Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect()));
+static SYSTEM: Resolver = Resolver::new(look_up);
+/// The names that tests have [defined](define).
+static DEFINED: Mutex<BTreeMap<String, Vec<SocketAddr>>> = Mutex::new(BTreeMap::new());
 
 /// A cache in front of a blocking lookup.
 struct Resolver {
@@ -57,6 +66,35 @@ pub fn resolve(address: &str) -> impl Future<Output = Result<Vec<SocketAddr>, St
     SYSTEM.resolve(address)
 }
 
+/// Returns the addresses at which to look for the nodes behind `seed`: each of its socket addresses
+/// if it has several, and otherwise `seed` itself, whose dial reports any failed lookup.
+pub async fn expand(seed: &str) -> Vec<String> {
+    match resolve(seed).await {
+        Ok(found) if found.len() > 1 => found.iter().map(SocketAddr::to_string).collect(),
+        Ok(_) | Err(_) => vec![seed.to_owned()],
+    }
+}
+
+/// [Expands](expand) all `seeds` concurrently, and returns their addresses in order.
+pub async fn expand_all(seeds: &[String]) -> Vec<String> {
+    join_all(seeds.iter().map(|seed| expand(seed))).await.concat()
+}
+
+/// Returns the socket addresses that the host in `address` last resolved to, without a lookup.
+pub fn cached(address: &str) -> Vec<SocketAddr> {
+    let Some((host, port)) = split(address) else { return Vec::new() };
+    let result = SYSTEM.lock().get(host).and_then(|name| name.borrow().result.clone());
+    let Some(Ok(found)) = result else { return Vec::new() };
+    with_port(found, port)
+}
+
+/// Makes `host` resolve to `addresses` in this process, for tests that cannot run a DNS server. The
+/// addresses keep their ports, so that the nodes behind one name can share the loopback address.
+#[doc(hidden)]
+pub fn define(host: &str, addresses: Vec<SocketAddr>) {
+    DEFINED.lock().insert(host.to_owned(), addresses);
+}
+
 /// Looks up all `addresses`, and waits until `enough` of them are resolved or the rest have failed.
 pub async fn await_some(addresses: &[&str], enough: usize) {
     let mut lookups = FuturesUnordered::new();
@@ -77,6 +115,23 @@ pub fn is_unresolved(address: &str) -> bool {
 fn split(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host, port.parse().ok()?))
+}
+
+/// Returns the distinct addresses of `host`, in the system's order of preference. It blocks.
+fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Some(defined) = DEFINED.lock().get(host) {
+        return Ok(defined.clone());
+    }
+    let mut seen = BTreeSet::new();
+    Ok((host, 0).to_socket_addrs()?.filter(|address| seen.insert(*address)).collect())
+}
+
+/// Gives `port` to the addresses that have none.
+fn with_port(mut addresses: Vec<SocketAddr>, port: u16) -> Vec<SocketAddr> {
+    for address in addresses.iter_mut().filter(|address| address.port() == 0) {
+        address.set_port(port);
+    }
+    addresses
 }
 
 impl Resolver {
@@ -101,10 +156,9 @@ impl Resolver {
             }
 
             let result = name.borrow().result.clone();
-            let mut found =
+            let found =
                 result.unwrap_or_else(|| Err(format!("no answer within {RESOLVE_TIMEOUT:?}")))?;
-            found.iter_mut().for_each(|address| address.set_port(port));
-            Ok(found)
+            Ok(with_port(found, port))
         }
     }
 
@@ -207,6 +261,17 @@ mod tests {
         assert!(resolver.resolve("[::1]:7").await.is_ok());
         assert_eq!(resolver.resolve("n1:7").await, Err("no such name".into()));
         assert_eq!(resolver.resolve("n1").await, Err("expected HOST:PORT".into()));
+    }
+
+    #[tokio::test]
+    async fn seed_is_expanded_only_if_it_has_several_addresses() {
+        let at = |host| SocketAddr::from(([127, 0, 0, host], 0));
+        define("one.test", vec![at(1)]);
+        define("all.test", vec![at(2), at(1)]);
+        let seeds = ["one.test:7", "all.test:7", "127.0.0.3:7", "no-port"].map(str::to_owned);
+        let expected = ["one.test:7", "127.0.0.2:7", "127.0.0.1:7", "127.0.0.3:7", "no-port"];
+        assert_eq!(expand_all(&seeds).await, expected);
+        assert_eq!(cached("one.test:8"), [SocketAddr::from(([127, 0, 0, 1], 8))]);
     }
 
     /// A starting node would otherwise skip peers that can reveal its rollback (rule I3).

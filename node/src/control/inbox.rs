@@ -52,6 +52,8 @@ pub(crate) enum ControlEvent {
     Greeted(LastSeenIncarnation),
     /// A node was discovered at a seed address.
     Seed(LastSeenIncarnation),
+    /// No seed's name resolves to this address any more.
+    SeedGone(Arc<str>),
     /// A peer refused this node because it has seen an incarnation that the local store lacks.
     Displaced(LastSeenIncarnation),
     /// Request for the members and their state.
@@ -234,6 +236,7 @@ impl ControlReceiver {
             | ControlEvent::Greeted(_)
             | ControlEvent::Join(_)
             | ControlEvent::Seed(_)
+            | ControlEvent::SeedGone(_)
             | ControlEvent::Displaced(_)
             | ControlEvent::Durable
             | ControlEvent::SaveIncarnations

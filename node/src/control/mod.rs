@@ -247,6 +247,11 @@ impl Control {
                 }
                 self.step(MemberInput::Seed(seed.node));
             }
+            ControlEvent::SeedGone(address) => {
+                // This displaces the node that was found there, and adds no contact in its place.
+                self.parts.dialer.contacts.seed(self.parts.me, address);
+                self.dial();
+            }
             ControlEvent::Displaced(newer) => self.failure = Some(incarnations::displaced(&newer)),
             ControlEvent::Members { reply } => {
                 // The client may have disconnected.

@@ -10,6 +10,7 @@ use cartwheel_client::{
     ports::Reservation,
 };
 use cartwheel_node::{Node, NodeConfig, NodeError, Options, store_id};
+use cartwheel_rpc::names;
 use futures::future::join_all;
 use tokio::{
     io::{AsyncReadExt, copy, copy_bidirectional},
@@ -327,6 +328,42 @@ async fn seeds_follow_a_bootstrap_by_a_node_that_is_no_seed() {
     let starting = template.start_all(0..3);
     template.bootstrap(2, 3).await.expect("all nodes wait");
     are_members(&all_started(starting).await, 3).await;
+}
+
+/// Like a headless Service, each node's seed leads to that node first. Like a dual-stack name, it
+/// also has an address at which nobody listens.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_behind_one_seed_name_bootstrap_and_reconnect_at_new_addresses() {
+    let (unused, _reserved) = reserve();
+    let share_a_name = |template: &mut Template, domain: &str| {
+        let all: Vec<SocketAddr> = template.configs.iter().map(|config| config.listen).collect();
+        for (number, config) in template.configs.iter_mut().enumerate() {
+            let host = format!("from-{number}.{domain}");
+            names::define(&host, [&all[number..], &all[..number], &[unused]].concat());
+            config.seed = vec![format!("{host}:7400")];
+        }
+    };
+    let mut template = Template::new(3, 0);
+    share_a_name(&mut template, "first.test");
+    let starting = template.start_all(0..3);
+    template.bootstrap(0, 3).await.expect("the nodes find each other");
+    let nodes = all_started(starting).await;
+    are_members(&nodes, 3).await;
+    for node in nodes {
+        assert_eq!(node.status().seeds.len(), 1, "a seed's addresses do not become seeds");
+        node.kill().await;
+    }
+
+    let mut moved = Template::new(3, 0);
+    share_a_name(&mut moved, "moved.test");
+    for (config, before) in moved.configs.iter_mut().zip(&template.configs) {
+        config.data = before.data.clone();
+    }
+    let nodes = all_started(moved.start_all(0..3)).await;
+    within("all are connected", async || {
+        nodes.iter().all(|node| node.status().connected.len() == 2).then_some(())
+    })
+    .await;
 }
 
 /// Starts a cluster whose member n1 is dead. Returns its n2, which keeps dialling n1's address.

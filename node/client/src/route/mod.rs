@@ -64,7 +64,7 @@ const REDIAL_AFTER: Duration = Duration::from_millis(20);
 pub(crate) struct Routes {
     connecting: ConnectOptions,
     seeds: Vec<String>,
-    /// The index of the seed that is asked for the directory first, modulo the number of seeds.
+    /// The index of the seed address that is asked for the directory first, modulo their number.
     first_seed: AtomicUsize,
     directory: Mutex<Option<Arc<Directory>>>,
     refreshed: Mutex<Option<Instant>>,
@@ -382,13 +382,28 @@ impl Routes {
         let has_failed = |address: &String| self.endpoint(address).failed.lock().is_some();
         if members.iter().any(|address| has_failed(address) || names::is_unresolved(address)) {
             self.first_seed.fetch_add(1, Ordering::Relaxed);
+            self.connecting.refresh_names(&self.seeds);
         }
 
-        let mut addresses = self.seeds.clone();
-        addresses.rotate_left(self.first_seed.load(Ordering::Relaxed) % self.seeds.len().max(1));
+        let mut addresses = self.seed_addresses();
+        let first = self.first_seed.load(Ordering::Relaxed) % addresses.len().max(1);
+        addresses.rotate_left(first);
         addresses.extend(members);
         addresses.sort_by_cached_key(|address| self.is_unpromising(address, now));
         addresses.dedup();
+        addresses
+    }
+
+    /// Returns the seeds, followed by the addresses of those whose names have several. A dial of
+    /// such a name may always reach the same node, which may be isolated or have no cluster.
+    fn seed_addresses(&self) -> Vec<String> {
+        let mut addresses = self.seeds.clone();
+        for seed in &self.seeds {
+            let found = self.connecting.cached_addresses(seed);
+            if found.len() > 1 {
+                addresses.extend(found.iter().map(ToString::to_string));
+            }
+        }
         addresses
     }
 
@@ -428,7 +443,7 @@ impl Routes {
         let members = directory.iter().flat_map(|directory| &directory.members);
         let mut addresses: Vec<String> = members.map(|member| member.address.to_string()).collect();
         addresses.sort_by_cached_key(|address| self.is_unpromising(address, now));
-        addresses.extend_from_slice(&self.seeds);
+        addresses.extend(self.seed_addresses());
         let mut listed = HashSet::new();
         addresses.retain(|address| listed.insert(address.clone()));
         addresses

@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_client::{Client, ClientConfig, ConnectOptions, Options, Target};
-use cartwheel_rpc::ports::reserve;
+use cartwheel_rpc::{names, ports::reserve};
 use tokio::sync::Notify;
 
 use crate::{
@@ -153,4 +153,15 @@ async fn address_is_replaced_if_its_connection_is_open_but_silent() {
 
     let directory = client.refresh().await.unwrap();
     assert_eq!(*directory.members[0].address, moved.to_string());
+}
+
+#[tokio::test]
+async fn every_address_of_a_seed_is_asked_for_the_layout() {
+    let cluster = Cluster::start().await;
+    for node in &cluster.nodes[..2] {
+        *node.directory.lock().unwrap() = None;
+    }
+    let addresses = cluster.addresses.iter().map(|address| address.parse().unwrap());
+    names::define("all-nodes.test", addresses.collect());
+    Client::connect(["all-nodes.test:7400"]).await.unwrap();
 }

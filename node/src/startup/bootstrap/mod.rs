@@ -28,6 +28,7 @@ use cartwheel_rpc::{
     bootstrap::{NewCluster, WaitingNode},
     connect::{ConnectionError, dial},
     handshake::{HandshakeError, Hello, HelloResponse, Kind, Refused},
+    names,
     tls::Tls,
 };
 use futures::{FutureExt, future::join_all};
@@ -114,7 +115,7 @@ impl ClusterWait<'_> {
             let probes = self.probe_all(self.seeds_and_callers(), false).await;
             if let Some((cluster, mut nodes)) = probes.cluster(&self.acceptor.me.member) {
                 tracing::info!(%cluster, nodes = nodes.join(" "), "discovered a cluster");
-                nodes.retain(|node| !self.seeds.contains(node));
+                nodes.retain(|node| !probes.is_seed(node));
                 if let Some(request) = request {
                     self.refuse(request, Objection::NotYet(format!("it is joining {cluster}")));
                 }
@@ -230,8 +231,21 @@ impl ClusterWait<'_> {
         }
         let kind = Kind::Probe { address, wants_contacts: is_survey };
         let hello = Hello { kind, cluster: None, formats };
-        let probes: Vec<_> = targets.into_iter().map(|target| self.probe(target, &hello)).collect();
-        Probes(join_all(probes).await)
+        let probes: Vec<_> =
+            targets.into_iter().map(|target| self.probe_target(target, &hello)).collect();
+        Probes(join_all(probes).await.into_iter().flat_map(|probes| probes.0).collect())
+    }
+
+    /// Probes a target. A seed is probed at every address of its name.
+    async fn probe_target(&self, target: Target, hello: &Hello) -> Probes {
+        if target.source != Source::Seed {
+            return Probes(vec![self.probe(target, hello).await]);
+        }
+        let mut probes = Vec::new();
+        for address in names::expand(&target.address).await {
+            probes.push(self.probe(Target { address, source: Source::Seed }, hello));
+        }
+        Probes::of_seed(&target.address, join_all(probes).await)
     }
 
     async fn probe(&self, target: Target, hello: &Hello) -> (Target, ProbeResult) {
@@ -255,6 +269,9 @@ impl ClusterWait<'_> {
                 } else {
                     ProbeResult::Waiting(node)
                 }
+            }
+            Err(refused @ ConnectionError::Handshake(HandshakeError::Refused(_))) => {
+                ProbeResult::Refused(refused.to_string())
             }
             Err(ConnectionError::Unreachable { why, .. }) => ProbeResult::Silent(why.to_string()),
             Err(other) => ProbeResult::Silent(other.to_string()),

@@ -20,7 +20,9 @@ pub(super) enum ProbeResult {
     Waiting(Box<WaitingNode>),
     /// The address is the probing node's own, as happens when all nodes share one seed list.
     Itself,
-    /// The probe failed with the given error.
+    /// A node refused the probe for the given reason, so it may have a cluster.
+    Refused(String),
+    /// No node responded, and the probe failed with the given error.
     Silent(String),
 }
 
@@ -59,7 +61,7 @@ pub(super) struct Target {
 /// How a node learned of an address.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Source {
-    /// It is a configured seed.
+    /// It is a configured seed, or one of the addresses of that seed's name.
     Seed,
     /// A connecting member announced it.
     Caller,
@@ -83,6 +85,26 @@ impl fmt::Display for Target {
 pub(super) struct Probes(pub(super) Vec<(Target, ProbeResult)>);
 
 impl Probes {
+    /// Combines the results from all addresses of `seed`, which is silent only if they all are. A
+    /// dual-stack name also has addresses at which its node does not listen.
+    pub(super) fn of_seed(seed: &str, mut probed: Vec<(Target, ProbeResult)>) -> Self {
+        let is_silent = |result: &ProbeResult| matches!(result, ProbeResult::Silent(_));
+        if probed.iter().all(|(_, result)| is_silent(result)) {
+            // The order of a name's addresses may vary, and the reason for waiting should not.
+            let first = probed.into_iter().min_by(|(one, _), (other, _)| one.cmp(other));
+            let target = Target { address: seed.to_owned(), source: Source::Seed };
+            return Self(Vec::from_iter(first.map(|(_, result)| (target, result))));
+        }
+        probed.retain(|(_, result)| !is_silent(result));
+        probed.sort_by(|(one, _), (other, _)| one.cmp(other));
+        Self(probed)
+    }
+
+    /// Returns whether `address` was probed as a seed's.
+    pub(super) fn is_seed(&self, address: &str) -> bool {
+        self.0.iter().any(|(target, _)| target.source == Source::Seed && target.address == address)
+    }
+
     /// Returns the cluster that `me` joins and its nodes' addresses, if there is exactly one.
     ///
     /// The seeds decide if any of them has a cluster. A caller may have dialled an address that has
@@ -111,7 +133,10 @@ impl Probes {
     pub(super) fn waiting(&self) -> impl Iterator<Item = &WaitingNode> {
         self.0.iter().filter_map(|(_, result)| match result {
             ProbeResult::Waiting(node) => Some(&**node),
-            ProbeResult::Cluster(..) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
+            ProbeResult::Cluster(..)
+            | ProbeResult::Itself
+            | ProbeResult::Refused(_)
+            | ProbeResult::Silent(_) => None,
         })
     }
 
@@ -144,11 +169,17 @@ impl Probes {
             ProbeResult::Waiting(node) if node.is_bootstrapping => {
                 Some(format!("{target} is bootstrapping one"))
             }
-            ProbeResult::Silent(why) if !despite_silence => Some(format!(
-                "{target} is unreachable ({why}) and may already have a cluster, whose data a new \
-                 one would lack; start it, or override with --despite-silence"
-            )),
-            ProbeResult::Waiting(_) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
+            ProbeResult::Refused(why) | ProbeResult::Silent(why) if !despite_silence => {
+                let objection = format!(
+                    "{target} is unreachable ({why}) and may already have a cluster, whose data a \
+                     new one would lack; start it, or override with --despite-silence"
+                );
+                Some(objection)
+            }
+            ProbeResult::Waiting(_)
+            | ProbeResult::Itself
+            | ProbeResult::Refused(_)
+            | ProbeResult::Silent(_) => None,
         })
     }
 
@@ -193,7 +224,9 @@ impl fmt::Display for Probes {
         let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
             ProbeResult::Cluster(cluster, _) => format!("{target} belongs to cluster {cluster}"),
             ProbeResult::Waiting(_) => format!("{target} is also waiting"),
-            ProbeResult::Silent(why) => format!("{target} is unreachable ({why})"),
+            ProbeResult::Refused(why) | ProbeResult::Silent(why) => {
+                format!("{target} is unreachable ({why})")
+            }
             ProbeResult::Itself => String::new(),
         });
         match message.next() {
@@ -357,6 +390,21 @@ mod tests {
         assert_eq!(probes(&[waiting(), silent()]).bootstrap_objection(true), None);
         for result in [member_of(C1), bootstrapping()] {
             assert!(probes(&[result]).bootstrap_objection(true).is_some());
+        }
+    }
+
+    #[test]
+    fn seed_is_silent_only_if_all_its_addresses_are() {
+        let of_seed = |results: &[ProbeResult]| Probes::of_seed("all:7400", probes(results).0);
+        for responding in [ProbeResult::Itself, waiting()] {
+            assert_eq!(of_seed(&[silent(), responding]).bootstrap_objection(false), None);
+        }
+        let silence = of_seed(&[silent(), silent()]).bootstrap_objection(false);
+        assert!(silence.expect("all are silent").starts_with("seed all:7400 is unreachable"));
+
+        let starting = ProbeResult::Refused("it is still starting".to_owned());
+        for objecting in [starting, member_of(C1), bootstrapping()] {
+            assert!(of_seed(&[waiting(), objecting]).bootstrap_objection(false).is_some());
         }
     }
 
