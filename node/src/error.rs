@@ -47,7 +47,7 @@ pub enum NodeError {
     NoReplacement {
         /// Directory of the store.
         path: PathBuf,
-        /// The last response or error from each seed.
+        /// The last response or error from each seed and caller.
         why: String,
     },
     /// The store is unusable, and a new one does not fit beside it.

@@ -108,18 +108,43 @@ pub(crate) async fn answer_probes(config: &NodeConfig, tls: Option<Tls>, why: &s
     if let Some(address) = config.http {
         let pages = Arc::new(Pages::default());
         pages.wait_for(why.to_owned());
-        // The listener of a failed start may still be closing. If the port stays in use, the next
-        // start reports that.
-        let socket = loop {
-            match bind(address) {
-                Ok(socket) => break socket,
-                Err(error) => tracing::debug!(%address, %error, "cannot bind the HTTP port yet"),
-            }
-            sleep(RETRY_DELAY).await;
-        };
+        let socket = listen_when_free(None, address, "http").await;
         http::serve(socket, tls, pages, config.connections).await;
     }
     std::future::pending().await
+}
+
+/// Like [`answer_handshakes`], while the node has no [`Listeners`]. Dropping it closes the port,
+/// unless its socket is `given`.
+pub(crate) async fn answer_handshakes_unbound(
+    given: Option<&StdListener>,
+    config: &NodeConfig,
+    tls: Option<Tls>,
+    decide: Decide,
+) -> Infallible {
+    let listener = listen_when_free(given, config.listen, "listen").await;
+    let room = Descriptors::of_process().spare_connections();
+    answer_on(&listener, tls.as_ref(), room, decide).await
+}
+
+/// Repeats [`listen`] until it succeeds, because the listener of a failed start may still be
+/// closing. If the port stays in use, the next start reports that.
+async fn listen_when_free(
+    given: Option<&StdListener>,
+    address: SocketAddr,
+    flag: &'static str,
+) -> TcpListener {
+    loop {
+        let opened = match given.map(StdListener::try_clone).transpose() {
+            Ok(given) => listen(given, address, flag),
+            Err(source) => Err(NodeError::Listen { flag, address, source }),
+        };
+        match opened {
+            Ok((socket, _)) => return socket,
+            Err(error) => tracing::debug!(%error, "cannot bind a port yet"),
+        }
+        sleep(RETRY_DELAY).await;
+    }
 }
 
 /// Listens on the given socket, or binds a new one to `address`, which `flag` has set.

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::id::{ClusterId, NodeId};
-use cartwheel_rpc::members::Members;
+use cartwheel_rpc::{
+    handshake::{Hello, Kind},
+    members::Members,
+};
 
 use crate::store::StoreId;
 
@@ -38,6 +41,23 @@ impl Predecessor {
     /// Returns the store's cluster, if its identity is readable.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.known.map(|(cluster, _)| cluster)
+    }
+
+    /// Returns the address of the node that sent `hello`, if that *caller* may stand in for a seed.
+    ///
+    /// It must belong to the store's own cluster. A store without a readable identity trusts no
+    /// caller, because another cluster may still be dialling a reused address (rule I4).
+    pub(super) fn caller<'a>(&self, hello: &'a Hello) -> Option<&'a str> {
+        let (Kind::Peer { node, address, .. } | Kind::IdentityQuery { node, address, .. }) =
+            &hello.kind
+        else {
+            return None;
+        };
+        let (cluster, id) = self.known?;
+        if hello.cluster != Some(cluster) || *node == id || address.is_empty() {
+            return None;
+        }
+        Some(address)
     }
 
     /// Returns the next step towards a replacement by `successor`, or why `members` allows none.
@@ -85,6 +105,7 @@ pub(super) fn check_one_cluster<'a>(
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_protocol::{membership::IncarnationHistory, wire_version::Formats};
     use cartwheel_rpc::members::{MemberStatus, ViewSeen};
 
     use super::*;
@@ -134,5 +155,19 @@ mod tests {
         assert_eq!(check_one_cluster([(ClusterId(1), "a:1"), (ClusterId(1), "b:1")]), Ok(()));
         let two = check_one_cluster([(ClusterId(1), "a:1"), (ClusterId(2), "b:1")]);
         assert!(two.expect_err("they differ").contains("different clusters: a:1 to"));
+    }
+
+    #[test]
+    fn only_a_caller_from_the_stores_own_cluster_stands_in_for_a_seed() {
+        let hello = |cluster, node| {
+            let past = IncarnationHistory::default();
+            let kind = Kind::Peer { node: NodeId(node), address: "a:1".to_owned(), past };
+            Hello { kind, cluster: Some(ClusterId(cluster)), formats: Formats::SUPPORTED }
+        };
+        let old = n3(Some((ClusterId(1), NodeId(3))));
+        assert_eq!(old.caller(&hello(1, 2)), Some("a:1"));
+        assert_eq!(old.caller(&hello(2, 2)), None, "another cluster");
+        assert_eq!(old.caller(&hello(1, 3)), None, "a clone");
+        assert_eq!(n3(None).caller(&hello(1, 2)), None, "the cluster is unknown");
     }
 }

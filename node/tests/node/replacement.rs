@@ -64,6 +64,22 @@ async fn store_with_an_unreadable_identity_is_set_aside_inside_its_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_seed_is_replaced_through_the_members_that_dial_it() {
+    let mut cluster = with_last_node_down(3).await;
+    let data = cluster.configs[2].data.clone();
+    let old = store_id(&data).expect("a store").id;
+    fs::write(data.join("fjall/damaged"), "page 7").expect("a marker");
+    allow_joining(&mut cluster, 2);
+    cluster.configs[2].seed = vec![cluster.configs[2].listen.to_string()];
+
+    cluster.restart(2).await.expect("a new node");
+    let client = client(&cluster, &[0]).await;
+    is_member(&client, id(&cluster, 2)).await;
+    assert!(client.refresh().await.expect("a layout").member(old).is_none());
+    assert!(data.join("set-aside-1/fjall").is_dir());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replacement_on_a_full_disk_requires_discarding_the_old_store() {
     let mut cluster = with_last_node_down(3).await;
     let data = cluster.configs[2].data.clone();
