@@ -119,15 +119,34 @@ fn fit(disk: &DiskReport, Incoming { live_bytes, unmeasured }: Incoming) -> Fit 
 }
 
 /// Returns whether a lack of space only warns. Until a dead member is removed or replaced, its
-/// partitions lack a replica, so that must not wait.
-pub(super) fn only_warns(change: &NewChange, is_dead: impl Fn(NodeId) -> bool) -> bool {
-    change.skips_disk_check
-        || match change.change.command() {
-            Some(Command::Remove(old) | Command::Replace { old, .. }) => is_dead(*old),
-            // This moves nothing, and accompanies an automatic replacement.
-            Some(Command::Address(..)) => true,
-            Some(_) | None => false,
-        }
+/// partitions lack a replica, so that must not wait. Withdrawing one of the `pending` changes
+/// removes the node that it adds.
+pub(super) fn only_warns(
+    change: &NewChange,
+    pending: &[&Staged],
+    is_dead: impl Fn(NodeId) -> bool,
+) -> bool {
+    if change.skips_disk_check {
+        return true;
+    }
+    if let StagedChange::Withdraw(id) = change.change {
+        let withdrawn = pending.iter().find(|staged| staged.id == id);
+        return withdrawn.and_then(|staged| joiner(staged)).is_some_and(is_dead);
+    }
+    match change.change.command() {
+        Some(Command::Remove(old) | Command::Replace { old, .. }) => is_dead(*old),
+        // This moves nothing, and accompanies an automatic replacement.
+        Some(Command::Address(..)) => true,
+        Some(_) | None => false,
+    }
+}
+
+/// Returns the node that `staged` adds to the cluster, if it is a join or a replacement.
+pub(super) fn joiner(staged: &Staged) -> Option<NodeId> {
+    let (Command::Join(new) | Command::Replace { new, .. }) = staged.change.command()? else {
+        return None;
+    };
+    Some(new.id)
 }
 
 /// Returns the layout once all changes in `preview` are carried out. The preview's own layout omits

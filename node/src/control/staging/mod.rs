@@ -109,8 +109,9 @@ pub(super) fn check(
         Some(Err(DiskError::Stalled)) => true,
         Some(Err(DiskError::Failed(_))) | None => suspected.contains(&node),
     };
+    let pending: Vec<&Staged> = view.change().commands.iter().chain(&known).collect();
     match preview.disk_problems() {
-        Some(problems) if !changes.iter().all(|change| only_warns(change, is_dead)) => {
+        Some(problems) if !changes.iter().all(|change| only_warns(change, &pending, is_dead)) => {
             let why = format!("refused: {problems}; resolve that, or use --force");
             Err(StageError::Refused { why, preview: Box::new(preview) })
         }

@@ -286,6 +286,22 @@ fn withdrawal_that_sends_data_elsewhere_is_checked() {
 }
 
 #[test]
+fn withdrawing_the_join_of_a_dead_node_only_warns() {
+    let joins = [5, 6].map(|node| staged(Command::Join(member(node))));
+    let withdrawal = NewChange::new(StagedChange::Withdraw(joins[0].id));
+    let mut cluster = Cluster::new(changing(&joins), AMPLE);
+    let kill = |cluster: &mut Cluster, node| {
+        cluster.step(MemberInput::Evidence(Evidence::Closed(NodeId(node))));
+        cluster.silence(node);
+    };
+    kill(&mut cluster, 6);
+    cluster.assert_refuses(withdrawal.clone(), "the disk of n6 cannot be checked");
+    kill(&mut cluster, 5);
+    let receivers = cluster.plan_all(&[withdrawal]).expect("it is allowed");
+    assert!(receivers.iter().any(|receiver| !receiver.has_room()), "{receivers:?}");
+}
+
+#[test]
 fn change_that_is_deferred_to_a_later_layout_is_checked() {
     let mut cluster = Cluster::new(view(), 0);
     for number in 0..8 {
