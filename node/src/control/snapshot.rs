@@ -10,8 +10,8 @@ use cartwheel_protocol::{
     TreeId,
     id::NodeId,
     key::Partition,
-    membership::{Membership, Row, Status, nodes_to_catch_up},
-    ring::Member,
+    membership::{Disposition, Membership, Row, Status, nodes_to_catch_up},
+    ring::{Command, Member},
     shard_of,
     view::{View, ViewId},
 };
@@ -19,7 +19,7 @@ use cartwheel_rpc::members::{
     MemberStatus, Members, ShardSeen, StagedSeen, Standing, TreeRange, ViewSeen, ZoneRange,
 };
 
-use super::Parts;
+use super::{Parts, capacity::joiner};
 use crate::{shard::ShardStatus, transport::LASTING};
 
 /// State of membership that other threads may read.
@@ -80,12 +80,19 @@ pub(super) fn members(parts: &Parts, uptime: Duration) -> Members {
     let catching_up = view.as_deref().map(nodes_to_catch_up).unwrap_or_default();
     let rows =
         membership.rows().map(|row| row_seen(row, view.as_deref(), &suspected, &catching_up));
+    let mut staged: Vec<StagedSeen> =
+        membership.dispositions().iter().map(StagedSeen::new).collect();
+    for stalled in view.iter().flat_map(|view| stalled_changes(view, &suspected)) {
+        if staged.iter().all(|known| known.id != stalled.id) {
+            staged.push(stalled);
+        }
+    }
     Members {
         node: me.0,
         name: name.clone(),
         standing,
         rows: rows.collect(),
-        staged: membership.dispositions().iter().map(StagedSeen::new).collect(),
+        staged,
         shards: shards.iter().map(|shard| shard_seen(shard)).collect(),
         trees: view.as_deref().map(|view| trees_seen(me, view, shards)).unwrap_or_default(),
         view: view.as_deref().map(view_seen),
@@ -94,6 +101,29 @@ pub(super) fn members(parts: &Parts, uptime: Duration) -> Members {
         unreachable: dialer.transport.unreachable().iter().map(|node| node.0).collect(),
         is_starting: uptime < LASTING,
     }
+}
+
+/// Describes the changes in progress that wait for a suspected node which they add, whoever has
+/// staged them. If that node never returns, only an operator can end the change (rule L5).
+fn stalled_changes(view: &View, suspected: &[NodeId]) -> Vec<StagedSeen> {
+    let Some(next) = view.next() else { return Vec::new() };
+    let mut stalled = Vec::new();
+    for begun in view.change().commands.iter() {
+        let Some(new) = joiner(begun) else { continue };
+        if !suspected.contains(&new) || next.member(new).is_none() {
+            continue;
+        }
+        let mut seen = StagedSeen::new(&(begun.clone(), Disposition::SuccessorDown(new)));
+        if let Some(Command::Join(_)) = begun.change.command() {
+            seen.why = format!(
+                "waits: the joining node {new} is down; start it, or run `cartwheel member \
+                 withdraw {:032x}`",
+                begun.id
+            );
+        }
+        stalled.push(seen);
+    }
+    stalled
 }
 
 /// Whether some node has reported the outcome of a later decree than `view`.
@@ -202,7 +232,7 @@ mod tests {
         id::Zone,
         key::Partitions,
         reap_page::Reaped,
-        ring::{Command, Layout},
+        ring::{Layout, Staged, StagedChange},
         view::Change,
     };
 
@@ -277,6 +307,26 @@ mod tests {
             let seen = row_seen(&row, Some(view), &[], &nodes_to_catch_up(view));
             assert!(seen.must_catch_up, "{}", view.id());
             assert_eq!(seen.has_caught_up, has_caught_up, "{}", view.id());
+        }
+    }
+
+    #[test]
+    fn change_that_adds_a_suspected_node_names_its_withdrawal() {
+        let partitions = Partitions::new(8).expect("a power of two");
+        let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
+        let view = View::new(Arc::new(layout.expect("a layout")));
+        let replace = Command::Replace { old: NodeId(3), new: member(4) };
+        for command in [replace, Command::Join(member(4))] {
+            let next = view.layout().step(std::slice::from_ref(&command), false).expect("it fits");
+            let change = StagedChange::Change { command, accept_loss: false, force: false };
+            let commands = [Staged { id: 7, base: 1, change }].into();
+            let change = Change { commands, ..Change::default() };
+            let joint = view.joint(1, Arc::new(next), change, Reaped::default());
+
+            assert_eq!(stalled_changes(&joint, &[NodeId(3)]), []);
+            let stalled = stalled_changes(&joint, &[NodeId(4)]);
+            let advice = format!("`cartwheel member withdraw {:032x}`", 7);
+            assert!(matches!(&stalled[..], [only] if only.why.ends_with(&advice)), "{stalled:?}");
         }
     }
 }

@@ -3,12 +3,14 @@
 use cartwheel_client::{
     Client, NodeId, Zone,
     members::{ChangePreview, Command, Member, NewChange, SizeChange, StageError, StagedChange},
+    obstacles,
+    verdict::verdict,
 };
 use cartwheel_node::EngineKind;
 
 use crate::{
     changes::within,
-    cluster::{Cluster, TIMEOUT},
+    cluster::{Cluster, TIMEOUT, reserve},
 };
 
 async fn plan(
@@ -82,4 +84,28 @@ async fn a_blocked_removal_of_a_dead_joiner_names_the_join_to_withdraw() {
     let blocked = plan(&client, Command::Remove(NodeId(9)), false).await.expect_err("two are dead");
     let advice = format!("cartwheel member withdraw {:032x}", joins[1].id);
     assert!(blocked.to_string().contains(&advice), "{blocked}");
+}
+
+#[tokio::test]
+async fn status_and_barrier_name_the_withdrawal_of_a_replacement_whose_successor_is_gone() {
+    let cluster = Cluster::start(3, EngineKind::Memory).await;
+    let client =
+        Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a response");
+    let (address, _reserved) = reserve();
+    let address = address.to_string().into();
+    let new =
+        Member { id: NodeId(9), name: "n3".into(), address, zone: Zone("z1".into()), weight: 1 };
+    let old = NodeId(cluster.node(2).status().node);
+    let replace =
+        NewChange { skips_disk_check: true, ..NewChange::of(Command::Replace { old, new }) };
+    let advice = format!("cartwheel member withdraw {:032x}", replace.id);
+    client.stage(vec![replace], false, TIMEOUT).await.expect("a response").expect("it is staged");
+
+    within("both name the withdrawal", async || {
+        let (members, answers) = client.states(TIMEOUT).await.ok()?;
+        let waits_for = obstacles(&client.survey(TIMEOUT).await.ok()?).concat();
+        let summary = verdict(&members, &answers).summary;
+        (summary.contains(&advice) && waits_for.contains(&advice)).then_some(())
+    })
+    .await;
 }
