@@ -1,7 +1,7 @@
 //! Request routing: the cached layout, one connection per node, and what is known of each node.
 //!
 //! [`Candidate::rank`] orders the nodes by these facts. A node at which a request was abandoned is
-//! avoided until it answers a background probe.
+//! avoided until it answers a background probe. The probes end when no member has its address.
 //!
 //! A connection on which a probe times out is discarded and the node is dialled again: after a
 //! partition that drops packets, TCP's retransmission backoff can keep the old connection silent
@@ -675,16 +675,27 @@ fn describe_failed_dial(error: &ConnectionError) -> String {
     error.to_string()
 }
 
-/// Asks a node for its layout until it answers, or the client is gone.
+/// Asks a node for its layout until it answers, no member has its address, or the client is gone.
 async fn probe_until_reachable(routes: Weak<Routes>, address: String) {
     while let Some(routes) = routes.upgrade() {
-        if routes.probe(&address).await {
+        if routes.probe(&address).await
+            || !is_member_address(routes.directory().as_deref(), &address)
+        {
             // A failure counts on for its time: a node whose shards hang still tells its layout.
             return routes.endpoint(&address).is_suspected.store(false, Ordering::Relaxed);
         }
+        // An idle client would otherwise never learn that the node has moved or left.
+        routes.maybe_refresh(DIRECTORY_MAX_AGE);
         drop(routes);
         sleep(PROBE_EVERY).await;
     }
+}
+
+/// Returns whether `directory` has a member at `address`. Requests go nowhere else, so only such
+/// an address is worth probing repeatedly.
+fn is_member_address(directory: Option<&Directory>, address: &str) -> bool {
+    let mut members = directory.iter().flat_map(|directory| &directory.members);
+    members.any(|member| *member.address == *address)
 }
 
 impl InFlight {

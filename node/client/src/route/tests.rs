@@ -166,3 +166,26 @@ async fn failed_request_does_not_postpone_the_next_dial() {
     let why = routes.connection("no-port").await.expect_err("the address is malformed");
     assert!(why.contains("expected HOST:PORT"), "{why}");
 }
+
+#[tokio::test]
+async fn address_is_probed_only_while_a_member_has_it() {
+    let routes = routes();
+    let mut probing = Box::pin(probe_until_reachable(Arc::downgrade(&routes), "n1".to_owned()));
+    let refreshed = async {
+        while routes.refreshed.lock().is_none() {
+            tokio::task::yield_now().await;
+        }
+    };
+    let deadline = Duration::from_secs(30);
+    tokio::select! {
+        () = &mut probing => panic!("n1 is still a member"),
+        asked = tokio::time::timeout(deadline, refreshed) => asked.expect("the layout is fetched"),
+    }
+
+    let mut moved = Directory::clone(&routes.directory().expect("a layout"));
+    for member in moved.members.iter_mut().filter(|member| &*member.address == "n1") {
+        member.address = "elsewhere".into();
+    }
+    *routes.directory.lock() = Some(Arc::new(moved));
+    tokio::time::timeout(deadline, probing).await.expect("the probes end");
+}
