@@ -315,6 +315,16 @@ fn command_withdraws_its_change_if_that_is_refused_after_it_was_staged() {
         }
         assert_eq!(follower.finish().1, Some(2), "it leaves another command's change staged");
 
+        // Any member may propose the next layout, so each must know of the withdrawals by then.
+        let staged_at = |node: &str| -> Value {
+            let list = json(node, &["member", "list"]);
+            list["staged"].as_array().expect("changes").iter().map(|it| it["id"].clone()).collect()
+        };
+        let staged = staged_at(&node);
+        for other in &cluster.nodes.addresses()[1..3] {
+            let read = || staged_at(&other.to_string());
+            until("gossip has spread the withdrawals", read, |ids| *ids == staged).await;
+        }
         cluster.restart(3).await;
         for (said, code) in owners.map(Running::finish) {
             assert_eq!(code, Some(1), "{said}");
