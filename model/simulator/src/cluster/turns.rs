@@ -131,9 +131,15 @@ impl Cluster {
         }
     }
 
+    /// Returns the longest time of each stage of a prefetch. Slow reads are a fault, since they make
+    /// a shard shed requests, so they pause with the adversary.
+    fn max_prefetch_us(&self) -> u64 {
+        if self.is_adversary_paused { 0 } else { self.settings.driver.prefetch_us() }
+    }
+
     /// Returns the time that a read of a host's store now seems to take.
     pub(super) fn read_time(&self, host: usize) -> Duration {
-        if self.settings.driver.prefetch_us() == 0 {
+        if self.max_prefetch_us() == 0 {
             return Duration::ZERO;
         }
         let period = self.now_us / READ_PERIOD_US;
@@ -143,7 +149,7 @@ impl Cluster {
 
     /// Returns a random time for the next stage of a prefetch.
     pub(super) fn prefetch_due_us(&self, rng: &mut Rng) -> u64 {
-        self.now_us + (rng.between(0, self.settings.driver.prefetch_us()) >> rng.below(4))
+        self.now_us + (rng.between(0, self.max_prefetch_us()) >> rng.below(4))
     }
 
     /// Performs the read of a prefetch. Its result reaches the shard later.
