@@ -6,6 +6,9 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use crate::history::{cart::Shown, value::Value};
 
+/// The optional field of a completion that names the node which served the operation.
+const SERVED_BY: &str = "served-by";
+
 /// One event, in Jepsen's terms an op. A completion repeats its invocation's process and `f`; a
 /// process has at most one operation outstanding, and one that got `info` is never used again.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -170,6 +173,13 @@ impl Event {
         self
     }
 
+    /// Sets the node that served the operation.
+    #[must_use]
+    pub fn with_served_by(mut self, node: impl Into<String>) -> Self {
+        self.extras.push((SERVED_BY.to_owned(), Value::Text(node.into())));
+        self
+    }
+
     /// Sets whether the operation used a strict quorum.
     #[must_use]
     pub fn with_strict(mut self, strict: bool) -> Self {
@@ -197,6 +207,12 @@ impl Event {
         self.final_read = true;
         self.local = true;
         self
+    }
+
+    /// Returns the node that served the operation, if the event says. It may differ from the one
+    /// that the client contacted, and no verdict depends on it.
+    pub fn served_by(&self) -> Option<&str> {
+        self.extra(SERVED_BY)?.name()
     }
 
     /// Returns the value of a key in [`Event::extras`].

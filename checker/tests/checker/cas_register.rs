@@ -353,6 +353,40 @@ fn brute_force(calls: &[Call], value: Option<i64>, now: i64) -> BTreeSet<Value> 
     values
 }
 
+/// Asserts that the legal order of a violation is legal, respects real time, has every operation
+/// that completed earlier, and cannot be followed by the violation.
+fn assert_legal_order(calls: &[Call], violation: &cas_register::Violation) {
+    let events = events(calls);
+    let process = |position: &usize| events[*position].process.to_string().parse::<usize>();
+    let order = violation.legal_order.iter().map(|it| process(it).expect("a client"));
+    let order: Vec<_> = order.collect();
+    let culprit = calls[violation.operation.process as usize];
+    let apply = |value: Option<i64>, call: Call| match (call.request, call.outcome) {
+        (Request::Read(read), OK) if read == value => Some(value),
+        (Request::Write(new), OK | Outcome::Info) => Some(new),
+        (Request::Cas { old, new }, OK | Outcome::Info) if old == value => Some(new),
+        (Request::Cas { old, .. }, Outcome::ConditionFailed) if old != value => Some(value),
+        _ => None,
+    };
+    let value = order.iter().try_fold(None, |value, at| apply(value, calls[*at]));
+    assert_eq!(apply(value.expect("a legal order"), culprit), None, "{calls:?}");
+
+    for (at, call) in calls.iter().enumerate() {
+        let places: Vec<_> = (0..order.len()).filter(|place| order[*place] == at).collect();
+        assert!(places.len() <= usize::from(call.from < culprit.to), "{calls:?}");
+        if matches!(call.outcome, OK | Outcome::ConditionFailed) && call.to < culprit.to {
+            let earlier = &order[..*places.first().expect("a completed operation")];
+            assert!(earlier.iter().all(|other| calls[*other].from < call.to), "{calls:?}");
+        }
+    }
+}
+
+#[test]
+fn legal_order_takes_in_the_open_operations_that_fit() {
+    let calls = [ok(write(1), 0, 1), ok(write(2), 2, 9), ok(read(2), 3, 8), ok(read(3), 4, 5)];
+    assert_eq!(check(&calls).violations[0].legal_order, [0, 2, 3]);
+}
+
 proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(2_000))]
 
@@ -374,6 +408,7 @@ proptest! {
             (violation.operation.process, violation.possible_values.iter().cloned().collect())
         });
         prop_assert_eq!(found, expected, "{:?}", calls);
+        results.violations.iter().for_each(|violation| assert_legal_order(&calls, violation));
         prop_assert_eq!(results.undecided_keys, []);
     }
 }

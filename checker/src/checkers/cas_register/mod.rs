@@ -17,6 +17,7 @@
 mod operations;
 mod results;
 mod search;
+mod trail;
 
 use std::borrow::Borrow;
 

@@ -109,7 +109,7 @@ pub struct Operation {
     pub request: Request<Value>,
     /// How the operation ended.
     pub outcome: Outcome,
-    /// The last node that the client contacted.
+    /// The node that served the operation, or else the last one that the client contacted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// When the operation was invoked.
@@ -227,7 +227,8 @@ impl Operation {
             EventType::Invoke | EventType::Info => Outcome::Info,
         };
         self.completed = (self.outcome != Outcome::Info).then_some(moment);
-        self.node = event.node.clone().or(self.node.take());
+        let node = event.served_by().or(event.node.as_deref());
+        self.node = node.map(str::to_owned).or(self.node.take());
         Ok(())
     }
 

@@ -62,6 +62,10 @@ pub struct Violation {
     /// A few other operations on the key, in the order of their invocations: the latest ones before
     /// it, concurrent ones, and the latest writes of the values concerned.
     pub context: Vec<Operation>,
+    /// The longest legal order that `operation` cannot follow, as the positions of the invocations.
+    /// It has every operation that completed earlier, and none that was invoked later.
+    #[serde(skip)]
+    pub legal_order: Vec<usize>,
 }
 
 /// What the search has found on the keys so far.
@@ -96,13 +100,26 @@ impl<'a> Findings<'a> {
             Finding::Linearizable => {}
             Finding::Violation(index, values) => {
                 results.invalid_key_count += 1;
-                results.violations.push(Violation {
-                    key: key.clone(),
-                    operation: operations[index].clone(),
-                    context: context(operations, &operations[index], &values),
-                    possible_values: values.into_iter().collect(),
-                });
-                results.violations.sort_by_key(|violation| violation.operation.completed);
+                let completed = operations[index].completed;
+                let at =
+                    results.violations.partition_point(|it| it.operation.completed < completed);
+                if at == MAX_LISTED {
+                    return;
+                }
+
+                let order = search::longest_order(operations, self.initial).into_iter();
+                results.violations.insert(
+                    at,
+                    Violation {
+                        legal_order: order
+                            .map(|index| operations[index].invoked.position)
+                            .collect(),
+                        key: key.clone(),
+                        operation: operations[index].clone(),
+                        context: context(operations, &operations[index], &values),
+                        possible_values: values.into_iter().collect(),
+                    },
+                );
                 results.violations.truncate(MAX_LISTED);
             }
             Finding::Undecided(index) => {

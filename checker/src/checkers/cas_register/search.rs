@@ -19,7 +19,10 @@ use std::{
     collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap},
 };
 
-use super::{Operation, Outcome};
+use super::{
+    Operation, Outcome,
+    trail::{Trail, Trails},
+};
 use crate::history::Value;
 
 /// A request with each value replaced by its index in [`Search::values`], so that states are cheap
@@ -58,6 +61,8 @@ struct State {
     pending: Vec<usize>,
     /// The writes with an unknown outcome that have taken effect, in ascending order.
     used: Vec<Request>,
+    /// The order in which operations have taken effect, if the search records that.
+    trail: Trail,
 }
 
 struct Search<'a> {
@@ -71,12 +76,26 @@ struct Search<'a> {
     is_exhaustive: bool,
     steps_left: usize,
     states: Vec<State>,
-    /// The invoked writes with an unknown outcome. Equal ones are interchangeable, and are counted.
-    unknown: BTreeMap<Request, usize>,
+    /// The invoked writes with an unknown outcome. Equal ones are interchangeable, and are used
+    /// in the order of their invocations.
+    unknown: BTreeMap<Request, Vec<usize>>,
+    trails: &'a mut Trails,
 }
 
 /// Searches for a linearization of one key's operations, which must be sorted by invocation.
 pub(super) fn linearize(operations: &[Operation], initial: &Value) -> Finding {
+    search(operations, initial, &mut Trails::disabled())
+}
+
+/// Repeats the search on a key with a violation. Returns the longest legal order of the operations
+/// that were invoked before the violation completed. It contains all that had completed by then.
+pub(super) fn longest_order(operations: &[Operation], initial: &Value) -> Vec<usize> {
+    let mut trails = Trails::enabled();
+    search(operations, initial, &mut trails);
+    trails.longest()
+}
+
+fn search(operations: &[Operation], initial: &Value, trails: &mut Trails) -> Finding {
     let mut values = vec![initial];
     for Operation { request, .. } in operations {
         values.extend(request.expected());
@@ -89,6 +108,7 @@ pub(super) fn linearize(operations: &[Operation], initial: &Value) -> Finding {
 
     let mut finding = Finding::Linearizable;
     for width in WIDTHS {
+        trails.clear();
         let mut search = Search {
             operations,
             requests: &requests,
@@ -98,6 +118,7 @@ pub(super) fn linearize(operations: &[Operation], initial: &Value) -> Finding {
             steps_left: MAX_STEPS + STEPS_PER_OPERATION * operations.len(),
             states: vec![State { value: index_of(initial), ..State::default() }],
             unknown: BTreeMap::new(),
+            trails,
         };
         finding = search.run().err().unwrap_or(Finding::Linearizable);
         if search.steps_left == 0 || !matches!(finding, Finding::Undecided(_)) {
@@ -131,12 +152,14 @@ impl Search<'_> {
         let request = self.requests[index];
         if operation.is_definite() {
             for state in &mut self.states {
-                if !observes(request, operation.outcome, state.value) {
+                if observes(request, operation.outcome, state.value) {
+                    state.trail = self.trails.extend(state.trail, index, true);
+                } else {
                     state.pending.push(index);
                 }
             }
         } else if operation.written().is_some() {
-            *self.unknown.entry(request).or_default() += 1;
+            self.unknown.entry(request).or_default().push(index);
         }
     }
 
@@ -145,6 +168,7 @@ impl Search<'_> {
         let mut queue: BinaryHeap<_> = self.states.drain(..).map(Reverse).collect();
         let mut seen: HashMap<_, Vec<Vec<Request>>> = HashMap::new();
         let mut created = 0;
+        self.trails.forget_longest();
         while let Some(Reverse(state)) = queue.pop() {
             let similar = seen.entry((state.value, state.pending.clone())).or_default();
             self.steps_left = self.steps_left.saturating_sub(1 + similar.len());
@@ -160,6 +184,7 @@ impl Search<'_> {
                 continue;
             }
             similar.push(state.used.clone());
+            self.trails.consider(state.trail);
             if state.pending.contains(&index) {
                 let successors = self.successors(&state);
                 created += successors.len();
@@ -179,29 +204,36 @@ impl Search<'_> {
     }
 
     /// Returns the states that follow from one more write.
-    fn successors(&self, state: &State) -> Vec<State> {
-        let with_value = |value| {
-            let mut next = State { value, ..state.clone() };
+    fn successors(&mut self, state: &State) -> Vec<State> {
+        let Self { operations, requests, unknown, trails, .. } = self;
+        let mut after_write = |write: usize, value| {
+            let trail = trails.extend(state.trail, write, operations[write].is_definite());
+            let mut next = State { value, trail, ..state.clone() };
             next.pending.retain(|index| {
-                !observes(self.requests[*index], self.operations[*index].outcome, value)
+                let is_observer = observes(requests[*index], operations[*index].outcome, value);
+                if is_observer {
+                    next.trail = trails.extend(next.trail, *index, true);
+                }
+                !is_observer && *index != write
             });
             next
         };
+
         let mut successors = Vec::new();
         for index in &state.pending {
-            if self.operations[*index].outcome == Outcome::Ok
-                && let Some(value) = apply(self.requests[*index], state.value)
+            if operations[*index].outcome == Outcome::Ok
+                && let Some(value) = apply(requests[*index], state.value)
             {
-                let mut next = with_value(value);
-                next.pending.retain(|other| other != index);
-                successors.push(next);
+                successors.push(after_write(*index, value));
             }
         }
-        for (request, invoked) in &self.unknown {
+        for (request, invoked) in unknown {
             let at = state.used.partition_point(|used| used < request);
-            let is_left = state.used.get(at + invoked - 1) != Some(request);
-            if is_left && let Some(value) = apply(*request, state.value) {
-                let mut next = with_value(value);
+            let used_count = state.used[at..].partition_point(|used| used == request);
+            if let Some(index) = invoked.get(used_count)
+                && let Some(value) = apply(*request, state.value)
+            {
+                let mut next = after_write(*index, value);
                 next.used.insert(at, *request);
                 next.cost += cost(*request);
                 successors.push(next);
