@@ -24,6 +24,7 @@ class Connection:
     """A minimal RESP client, whose calls share one deadline."""
 
     def __init__(self, host, port, deadline):
+        self.host = host
         self.deadline = deadline
         self.socket = socket.create_connection((host, int(port)), self.time_left())
         self.replies = self.socket.makefile("rb")
@@ -77,8 +78,7 @@ def wait_for_replicas(master):
         raise OSError(f"only {confirmed} replicas confirmed the write")
 
 
-def handle(request, timeout):
-    master = connect_to_master(time.monotonic() + timeout)
+def handle(request, master):
     cart = request["cart"]
     if request["f"] == "read":
         return {"items": [json.loads(value) for value in master.call("HVALS", cart)]}
@@ -93,11 +93,15 @@ def handle(request, timeout):
 
 for line in sys.stdin:
     request = json.loads(line)
+    master = None
     try:
         # The margin leaves time to answer before the harness gives up.
-        answer = {"type": "ok", **handle(request, 0.9 * request["timeout_ms"] / 1000)}
+        master = connect_to_master(time.monotonic() + 0.9 * request["timeout_ms"] / 1000)
+        answer = {"type": "ok", **handle(request, master)}
     except Failed as error:
         answer = {"type": "fail", "error": str(error)}
     except OSError as error:
         answer = {"type": "unknown", "error": str(error)}
+    if master:
+        answer["served_by"] = master.host
     print(json.dumps(answer), flush=True)

@@ -20,12 +20,15 @@ use cartwheel_text::Decoder;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    cluster_api::LayoutChange,
+    cluster_api::{LayoutChange, Routing},
     fault::{Fault, NodeNumber},
 };
 
 /// The distance within which a write counts as [near](Recorder::has_write_near) an instant.
 const NEAR: Duration = Duration::from_secs(1);
+
+/// The event of the harness whose value is the wall-clock time at which the history's time was 0.
+const ORIGIN: &str = "origin";
 
 /// Returns the history at `path` for the checkers. It may have any encoding that [`Decoder`] reads.
 pub fn file(path: &Path) -> HistoryFile {
@@ -38,6 +41,11 @@ pub fn file(path: &Path) -> HistoryFile {
 /// Fails if the file cannot be opened, or does not begin with text.
 pub fn read_events(path: &Path) -> Result<Events, ReadError> {
     cartwheel_checker::read_events(file(path))
+}
+
+/// Returns the time that an event of [`Recorder::origin`] records; `None` for other events.
+pub fn origin(event: &Event) -> Option<&str> {
+    if event.f == ORIGIN && event.process == Process::harness() { event.value.name() } else { None }
 }
 
 /// Records the history and keeps the summary that the driver needs. Shared by all clients.
@@ -133,6 +141,8 @@ pub struct Invocation {
     pub process: u64,
     /// The target node; `None` if the client library chooses.
     pub node: Option<String>,
+    /// The node that served the operation, once it has completed, if that is known.
+    pub served_by: Option<NodeNumber>,
     /// Whether the client never fails over from that node.
     pub pinned: bool,
     /// Whether the client uses the HTTP API.
@@ -297,6 +307,12 @@ impl Recorder {
     /// Records an event of the nemesis.
     pub fn nemesis(&self, now: Duration, f: &str, value: impl Into<Value>) {
         self.log().append(now, Event::nemesis(f, value), None);
+    }
+
+    /// Records the wall-clock time, in RFC 3339, at which the history's time was 0. A simulated
+    /// history has none, so that it depends on its seed alone.
+    pub fn origin(&self, time: &str) {
+        self.harness(ORIGIN, time.into());
     }
 
     /// Records an event of the harness, at the time of the previous event.
@@ -489,6 +505,14 @@ impl Invocation {
         Self { process, ..Self::default() }
     }
 
+    /// Adds what the cluster knows about the nodes of the operation, for its completion.
+    pub(crate) fn note_routing(&mut self, routing: Routing) {
+        if self.node.is_none() {
+            self.node = routing.first_choice.map(|node| node.to_string());
+        }
+        self.served_by = routing.served_by;
+    }
+
     fn event(&self, event_type: EventType, value: &CartValue) -> Event {
         self.mark(Event::new(event_type, Process::Client(self.process), value.f(), Value::Nil))
     }
@@ -503,6 +527,9 @@ impl Invocation {
         event.session = self.session;
         event.shown = self.shown.clone().map(Box::new);
         event.reap_floor.clone_from(&self.reap_floor);
+        if let Some(node) = self.served_by {
+            event = event.with_served_by(node.to_string());
+        }
         if self.pinned {
             event.extras.push((PINNED.to_owned(), true.into()));
         }

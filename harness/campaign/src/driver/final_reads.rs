@@ -240,6 +240,7 @@ impl Campaign<'_> {
             let options = CallOptions { strict: true, ..self.only_at(node) };
             let call = options.call(plan.workload.bucket(), cart, Action::Read);
             let shown = Workload::read(cluster, Call { quorum, ..call }).await;
+            invocation.note_routing(cluster.last_routing());
             shown.map_err(|error| error.message)
         };
         let shown = shown.inspect_err(|error| {

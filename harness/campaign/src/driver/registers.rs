@@ -144,12 +144,15 @@ impl<'a> Registers<'a> {
             AtomicAction::Write(new) => Request::Write(Some(new)),
             AtomicAction::Cas { old, new } => Request::Cas { old: Some(old), new: Some(new) },
         };
+
+        recorder.register(cluster.now(), &invocation, EventType::Invoke, key, request, None);
+        let response = self.call(key, action, options).await;
+        invocation.note_routing(cluster.last_routing());
         let record = |event_type, request, error: Option<&str>| {
             recorder.register(cluster.now(), &invocation, event_type, key, request, error);
         };
 
-        record(EventType::Invoke, request, None);
-        let result = match (action, self.call(key, action, options).await) {
+        let result = match (action, response) {
             (AtomicAction::Read, Ok(CallResponse::Value(value))) => {
                 Ok((value, Request::Read(value)))
             }
