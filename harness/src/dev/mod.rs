@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::Context;
+use axum::Router;
 use cartwheel_campaign::{cluster_api::Cluster, driver::Stop, fault::NodeNumber, progress::say};
 use cartwheel_client::Client;
 use cartwheel_protocol::{
@@ -98,11 +99,16 @@ pub struct Started<'a> {
 pub type Greeting<'a> = &'a dyn Fn(&Started<'_>) -> String;
 
 /// Runs the cluster until ctrl-c or SIGTERM. It must be called from the main thread, outside any
-/// async runtime.
+/// async runtime. `console_page` is the route of the console's page.
 ///
 /// # Errors
 /// The cluster cannot be started.
-pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), DevError> {
+pub fn run(
+    args: &DevArgs,
+    binary: &Path,
+    console_page: &Router,
+    greeting: Greeting<'_>,
+) -> Result<(), DevError> {
     if let Some(first) = args.first_port() {
         let of_nodes = (first..).take(args.nodes.into());
         let ports = of_nodes.flat_map(|port| [port, port + HTTP_OFFSET]);
@@ -111,7 +117,7 @@ pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), 
         }
     }
     let runtime = runtime::new().context("cannot start the async runtime")?;
-    let serve_in = |dir: &Path| runtime.block_on(serve(args, binary, dir, greeting));
+    let serve_in = |dir: &Path| runtime.block_on(serve(args, binary, dir, console_page, greeting));
     if let Some(dir) = &args.data {
         return Ok(serve_in(dir)?);
     }
@@ -155,6 +161,7 @@ async fn serve(
     args: &DevArgs,
     binary: &Path,
     dir: &Path,
+    console_page: &Router,
     greeting: Greeting<'_>,
 ) -> anyhow::Result<()> {
     let stop = Stop::default();
@@ -189,7 +196,14 @@ async fn serve(
         let listener = tokio::net::TcpListener::bind(console).await;
         let listener =
             listener.with_context(|| format!("the console cannot listen on {console}"))?;
-        pages.spawn(page::serve(listener, nodes, faults.clone(), requests, shopper.clone()));
+        pages.spawn(page::serve(
+            listener,
+            console_page.clone(),
+            nodes,
+            faults.clone(),
+            requests,
+            shopper.clone(),
+        ));
     }
 
     say(&greeting(&Started {

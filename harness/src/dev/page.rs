@@ -18,7 +18,7 @@ use axum::{
     extract::{Path, Request, State},
     http::{HeaderMap, StatusCode, header},
     response::Response,
-    routing::{get, put},
+    routing::{delete, get, put},
 };
 use cartwheel_campaign::{
     cluster_api::Cluster,
@@ -43,6 +43,9 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(300);
 const NODE_HEADER: &str = "cartwheel-dev-node";
 /// The fault id of the split. The fault of a node has that node's number.
 const SPLIT_ID: usize = usize::MAX;
+/// What a cut does to connections. If they stalled, each poll of the console would wait for the
+/// other side.
+const CONNECTIONS: Connections = Connections::Reset;
 
 /// What the page can do to a node.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -65,6 +68,8 @@ enum Action {
     Node(NodeNumber, NodeAction),
     /// Partitions these nodes from the others, instead of any earlier split. None heals it.
     Split(Vec<NodeNumber>),
+    /// Ends the split and the faults of all nodes.
+    HealAll,
 }
 
 /// A request from the page to apply an action.
@@ -116,6 +121,7 @@ impl Faults {
         let result = match request.action {
             Action::Node(node, action) => self.apply_to_node(node, action, cluster).await,
             Action::Split(side) => self.split(side, cluster).await,
+            Action::HealAll => self.heal_all(cluster).await,
         };
         // The page may have been closed meanwhile.
         let _gone = request.done.send(result.map_err(|error| format!("{error:#}")));
@@ -134,7 +140,7 @@ impl Faults {
             NodeAction::Pause => Pause { node }.into(),
             NodeAction::CutOff => {
                 let cut = links_between(&[node], &cluster.members());
-                Partition { shape: Shape::Isolate, connections: Connections::Stall, cut }.into()
+                Partition { shape: Shape::Isolate, connections: CONNECTIONS, cut }.into()
             }
             NodeAction::Heal => return Ok(()),
         };
@@ -147,12 +153,19 @@ impl Faults {
         cluster.end(SPLIT_ID).await?;
         self.now().split.clear();
         if !side.is_empty() {
-            // With stalled connections, each poll of the console would wait for the other side.
-            let connections = Connections::Reset;
             let cut = links_between(&side, &cluster.members());
-            let fault = Partition { shape: Shape::Halves, connections, cut }.into();
+            let fault = Partition { shape: Shape::Halves, connections: CONNECTIONS, cut }.into();
             cluster.begin(SPLIT_ID, &fault).await?;
             self.now().split = side;
+        }
+        Ok(())
+    }
+
+    async fn heal_all(&self, cluster: &ProcessCluster) -> anyhow::Result<()> {
+        self.split(Vec::new(), cluster).await?;
+        let nodes: Vec<_> = self.now().nodes.keys().copied().collect();
+        for node in nodes {
+            self.apply_to_node(node, NodeAction::Heal, cluster).await?;
         }
         Ok(())
     }
@@ -183,9 +196,10 @@ impl Page {
     }
 }
 
-/// Serves the page for nodes whose HTTP ports are these, until the task is aborted.
+/// Serves `console_page` for nodes whose HTTP ports are these, until the task is aborted.
 pub(super) async fn serve(
     listener: TcpListener,
+    console_page: Router,
     nodes: impl IntoIterator<Item = (NodeNumber, SocketAddr)>,
     faults: Faults,
     requests: mpsc::Sender<ActionRequest>,
@@ -195,12 +209,13 @@ pub(super) async fn serve(
     let page = Page { nodes: Arc::new(nodes.collect()), faults, requests, shopper };
     let routes = Router::new()
         .route("/dev/state", get(state))
+        .route("/dev/faults", delete(heal_all))
         .route("/dev/faults/{node}", put(set_fault))
         .route("/dev/split", put(set_split))
         .route("/dev/shopper", put(switch_shopper))
         .fallback(forward)
         .with_state(page);
-    axum::serve(listener, routes).await
+    axum::serve(listener, routes.merge(console_page)).await
 }
 
 async fn state(State(page): State<Page>) -> Json<DevState> {
@@ -214,8 +229,8 @@ async fn state(State(page): State<Page>) -> Json<DevState> {
     })
 }
 
-/// Rejects requests for another host name. Pages of other sites cannot send a `PUT` here except by
-/// DNS rebinding.
+/// Rejects requests for another host name. Pages of other sites cannot send a `PUT` or a `DELETE`
+/// here except by DNS rebinding.
 fn check_host(headers: &HeaderMap) -> Result<(), Rejection> {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     if ["127.0.0.1:", "localhost:"].iter().any(|here| host.starts_with(here)) {
@@ -246,6 +261,11 @@ async fn set_fault(
     check_host(&headers)?;
     let (node, _) = page.node(&name)?;
     page.request(Action::Node(node, action)).await
+}
+
+async fn heal_all(State(page): State<Page>, headers: HeaderMap) -> Result<StatusCode, Rejection> {
+    check_host(&headers)?;
+    page.request(Action::HealAll).await
 }
 
 async fn set_split(
@@ -338,7 +358,14 @@ mod tests {
         let console = Router::new().route("/", get(host));
         let _node = tokio::spawn(axum::serve(node, console).into_future());
         let shopper = Shopper::default();
-        let _page = tokio::spawn(serve(page, nodes, Faults::default(), requests, shopper.clone()));
+        let _page = tokio::spawn(serve(
+            page,
+            Router::new(),
+            nodes,
+            Faults::default(),
+            requests,
+            shopper.clone(),
+        ));
 
         let console = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n\r\n";
         assert_eq!(ask(at, console).await, (200, "shop.example".to_owned()), "the node must know");
@@ -362,6 +389,10 @@ mod tests {
         assert_eq!(ask(at, &split.replace("n2", "n9")).await.0, 404);
         let all = split.replace("length: 6", "length: 11").replace('[', r#"["n1","#);
         assert_eq!(ask(at, &all).await.0, 400);
+
+        let heal = kill.replace("PUT /dev/faults/n2", "DELETE /dev/faults");
+        assert_eq!(apply(&heal).await, (204, Action::HealAll));
+        assert_eq!(ask(at, &heal.replace("HOST", "shop.example")).await.0, 403);
 
         let via = |node| console.replace("host:", &format!("{NODE_HEADER}: {node}\r\nhost:"));
         assert_eq!(ask(at, &via("n1")).await.0, 503, "no other node stands in");

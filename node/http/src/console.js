@@ -3,6 +3,12 @@
 "use strict";
 
 const POLL_MS = 1000;
+/** The timeout of a poll. A node waits 2 s for each of the others. */
+const POLL_TIMEOUT_MS = 6000;
+/** The timeout of a change, which may have to restart nodes. */
+const CHANGE_TIMEOUT_MS = 30_000;
+/** The age at which data is marked as stale, even if its request has not failed yet. */
+const STALE_MS = 5000;
 const COLOURS = ["#4263eb", "#e67700", "#2f9e44", "#c2255c", "#0c8599", "#9c36b5", "#846358",
   "#5c940d", "#c92a2a", "#364fc7"];
 /** The most partitions that are drawn with gaps between them, and with their owners' names. */
@@ -21,9 +27,13 @@ const FAULTS = {
   "cut-off": { button: "Cut off", state: "cut off" },
 };
 
-/** The last response of /v1/status, and whether the latest request for it succeeded. */
+/** The last response of /v1/status. */
 let cluster = null;
-let isReachable = false;
+/** When /v1/status and /dev/state were answered; see `noteAnswer`. */
+const clusterAge = {};
+const devAge = {};
+/** Aborts the polls that are in flight. */
+let polls = new AbortController();
 /** The fault of each node of `cartwheel dev`, by name. */
 let faults = {};
 /** The two sides of the split of `cartwheel dev`, as lists of names, or null if there is none. */
@@ -32,6 +42,8 @@ let split = null;
 let lookup = null;
 /** The cart of the story. `diverged` has the clocks of both sides, once they were concurrent. */
 const story = { ...watch("carts", "ann"), diverged: null };
+/** What outlives a reload, or null if the browser forbids that. */
+const storage = openStorage();
 /** The history of the charts, oldest first. */
 const samples = [];
 
@@ -62,12 +74,22 @@ const size = bytes => bytes >= 2 ** 30
 const heading = ([text, type = ""]) => html("th", { scope: "col", class: type }, text);
 
 function isDown(name) {
-  const node = cluster.nodes.find(node => node.name === name);
-  return !isReachable || Boolean(faults[name] || node?.why);
+  const node = cluster?.nodes.find(node => node.name === name);
+  return isStopped(name) || Boolean(node?.why);
+}
+
+/** Returns whether `cartwheel dev` has killed or paused a node. One that is cut off still runs. */
+const isStopped = name => ["kill", "pause"].includes(faults[name]);
+const cutOffNodes = () => Object.keys(faults).filter(name => faults[name] === "cut-off");
+
+/** Returns the nodes that `cartwheel dev` did not start, and whose links it cannot cut. */
+function foreignNodes() {
+  const names = cluster?.nodes.map(node => node.name) ?? [];
+  return names.filter(name => !Object.hasOwn(faults, name));
 }
 
 function ownColour(name) {
-  const index = cluster.nodes.findIndex(node => node.name === name);
+  const index = cluster?.nodes.findIndex(node => node.name === name) ?? -1;
   return index < 0 ? "var(--soft)" : COLOURS[index % COLOURS.length];
 }
 
@@ -76,6 +98,48 @@ const colourOf = name => isDown(name) ? "var(--down)" : ownColour(name);
 function nameCell(name) {
   const swatch = html("span", { class: "swatch", style: `background: ${colourOf(name)}` });
   return html("td", { class: "name" }, swatch, name);
+}
+
+// Stale data
+
+/** Notes whether the latest request for some data succeeded. */
+function noteAnswer(age, isAnswered) {
+  age.hasFailed = !isAnswered;
+  if (isAnswered) age.answeredAt = Date.now();
+}
+
+const isStale = age => age.hasFailed || Date.now() - age.answeredAt > STALE_MS;
+
+/** Marks the sections whose data is out of date, and says so in place of the verdict. */
+function showStaleness() {
+  const sections = { "nodes-section": clusterAge, "ring-section": clusterAge, charts: clusterAge,
+    "key-section": lookup?.found ? lookup : {}, story, shopper: devAge };
+  for (const [id, age] of Object.entries(sections)) {
+    const seconds = Math.round((Date.now() - age.answeredAt) / 1000);
+    const text = age.answeredAt ? `Stale: last updated ${seconds} s ago` : "No data yet";
+    if (isStale(age)) byId(id).dataset.stale = text;
+    else delete byId(id).dataset.stale;
+  }
+  showVerdict();
+}
+
+function showVerdict() {
+  let verdict = cluster?.verdict ?? "Connecting…";
+  // A node's own verdict calls those that it cannot reach silent.
+  const cuts = [];
+  if (split) cuts.push(`split: ${split.map(side => side.join(", ")).join(" cannot reach ")}`);
+  if (cutOffNodes().length) cuts.push(`cut off from the others: ${cutOffNodes().join(", ")}`);
+  if (cuts.length && cluster) {
+    const down = cluster.nodes.map(node => node.name).filter(isDown);
+    if (foreignNodes().length) cuts.push(`still reachable by all: ${foreignNodes().join(", ")}`);
+    if (down.length) cuts.push(`no answer from ${down.join(", ")}`);
+    verdict = cuts.join("; ");
+  } else if (verdict.startsWith("healthy") && Object.keys(faults).some(isStopped)) {
+    verdict = `no answer from ${Object.keys(faults).filter(isStopped).join(", ")}`;
+  }
+  if (isStale(clusterAge)) verdict = NO_ANSWER;
+  byId("verdict").className = verdict.startsWith("healthy") ? "good" : "bad";
+  show(byId("verdict"), new Text(verdict));
 }
 
 // The ring
@@ -154,13 +218,18 @@ function keyMarker(inner, outer) {
 
 // The nodes
 
+/** Shows the nodes. Those of `cartwheel dev` come first, and need no answer from the cluster. */
 function showNodes() {
   const table = byId("nodes");
+  const names = [...Object.keys(faults), ...foreignNodes()];
   const rows = [
-    html("tr", {}, ...[["node"], ["address", "optional"], ["state"], ["partitions", "number"],
-      ["hints", "number"], ["disk", "number optional"], [""]].map(heading)),
-    ...cluster.nodes.map(nodeRow),
+    html("tr", {}, ...[["node"], ["address", "address optional"], ["state", "state"],
+      ["partitions", "number"], ["hints", "number hints"], ["disk", "number optional"],
+      ["", "actions"],
+    ].map(heading)),
+    ...names.map(nodeRow),
   ];
+  table.classList.toggle("has-buttons", Boolean(devAge.answeredAt));
   if (table.rows.length !== rows.length) return table.replaceChildren(...rows);
   // Unchanged cells stay, or a button might be replaced in the middle of a click.
   rows.forEach((row, index) => [...row.cells].forEach((cell, column) => {
@@ -168,54 +237,82 @@ function showNodes() {
     if (old.isEqualNode(cell)) return;
     const hadFocus = old.contains(document.activeElement);
     old.replaceWith(cell);
-    if (hadFocus) cell.querySelector("button")?.focus({ preventScroll: true });
+    if (hadFocus) cell.querySelector("button:enabled")?.focus({ preventScroll: true });
   }));
 }
 
-function nodeRow(node) {
-  const { members, owners } = cluster.ring;
-  const owned = owners.filter(owner => members[owner].name === node.name).length;
-  const answers = isReachable && !node.why;
-  const state = FAULTS[faults[node.name]]?.state ?? (answers ? node.status : "no answer");
-  const title = node.suspects?.length ? `suspects ${node.suspects.join(", ")}` : "";
+function nodeRow(name) {
+  const node = cluster?.nodes.find(node => node.name === name);
+  const owned = cluster?.ring.owners.filter(owner => cluster.ring.members[owner].name === name);
+  const isKnown = node && !isStale(clusterAge);
+  const answers = isKnown && !isDown(name);
+  const ownState = isKnown ? (answers ? node.status : "no answer") : "unknown";
+  const state = FAULTS[faults[name]]?.state ?? ownState;
+  const title = node?.suspects?.length ? `suspects ${node.suspects.join(", ")}` : "";
+  const address = `${node?.address ?? ""} ${node?.zone ?? ""}`;
   return html("tr", {},
-    nameCell(node.name),
-    html("td", { class: "soft optional" }, `${node.address} ${node.zone ?? ""}`),
-    html("td", { class: isDown(node.name) ? "bad" : "", title }, state),
-    html("td", { class: "number" }, count(owned)),
-    html("td", { class: node.hints ? "number hint" : "number" }, answers ? count(node.hints) : "–"),
+    nameCell(name),
+    html("td", { class: "soft optional", title: address }, address),
+    html("td", { class: faults[name] || isDown(name) ? "bad" : "", title }, state),
+    html("td", { class: "number" }, owned ? count(owned.length) : "–"),
+    html("td", { class: answers && node.hints ? "number hint" : "number" },
+      answers ? count(node.hints) : "–"),
     html("td", { class: "number optional" }, answers ? size(node.bytes) : "–"),
-    html("td", { class: "actions" }, ...faultButtons(node.name)));
+    html("td", { class: "actions" }, ...faultButtons(name)));
 }
 
+/** Returns a node's buttons. Each keeps its place, so a double click cannot hit another one. */
 function faultButtons(name) {
   if (!Object.hasOwn(faults, name)) return [];
   const button = (action, text) => {
     const element = html("button", { "aria-label": `${text} ${name}` }, text);
+    element.disabled = (action === "heal") !== Boolean(faults[name]);
     element.addEventListener("click", () => control(`/dev/faults/${name}`, action));
     return element;
   };
-  if (faults[name]) return [button("heal", "Heal")];
-  return Object.entries(FAULTS).map(([action, fault]) => button(action, fault.button));
+  const buttons = Object.entries(FAULTS).map(([action, fault]) => button(action, fault.button));
+  return [...buttons, button("heal", "Heal")];
 }
 
 // The replicas of a key
 
 /**
  * Returns a key to watch. `found` is the last response of /v1/copies, and `writers` has the node
- * and label of each actor. It is kept, because only a node itself knows its earlier runs.
+ * and label of each actor. It also serves `noteAnswer`.
  */
 function watch(bucket, key) {
   return { bucket, key, found: null, writers: new Map() };
 }
 
-/** Labels actors by their nodes. A node's further actors get primes: n1, n1′, n1′′. */
-function learnWriters({ found, writers }) {
-  for (const { actor, node } of found.copies.flatMap(copy => copy.clock ?? [])) {
+function openStorage() {
+  try {
+    return sessionStorage;
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Labels actors by their nodes. A node's further actors get primes: n1, n1′, n1′′. Only a node
+ * itself knows its earlier runs, so the labels are kept across a reload, until the key has none of
+ * their actors, as in a new cluster.
+ */
+function learnWriters(watched) {
+  // A clock lists the actors of a node from the oldest on, and the longest lacks the fewest.
+  const clocks = watched.found.copies.map(copy => copy.clock ?? []);
+  const entries = clocks.sort((a, b) => b.length - a.length).flat();
+  const name = `writers ${watched.bucket} ${watched.key}`;
+  const writers = new Map(JSON.parse(storage?.getItem(name) ?? null) ?? watched.writers);
+  const isComplete = watched.found.copies.every(copy => copy.clock);
+  if (isComplete && !entries.some(({ actor }) => writers.has(actor))) writers.clear();
+
+  for (const { actor, node } of entries) {
     if (!node || writers.has(actor)) continue;
     const earlier = [...writers.values()].filter(writer => writer.node === node).length;
     writers.set(actor, { node, label: node + "′".repeat(earlier) });
   }
+  storage?.setItem(name, JSON.stringify([...writers]));
+  watched.writers = writers;
 }
 
 function clockElement({ writers }, clock) {
@@ -238,9 +335,11 @@ function joinClocks(copies) {
 const descends = (clock, other) => other.every(({ actor, counter }) =>
   clock.some(entry => entry.actor === actor && entry.counter >= counter));
 
+function isCart(watched) {
+  return cluster.ring.buckets.some(({ name, kind }) => name === watched.bucket && kind === "cart");
+}
+
 function replicaTable(watched, copies) {
-  const bucket = cluster.ring.buckets.find(bucket => bucket.name === watched.bucket);
-  const isCart = bucket?.kind === "cart";
   const role = copy => {
     if (copy.is_owner) return html("td", {}, "owner");
     if (!copy.clock) return html("td", { class: "soft" }, "fallback");
@@ -249,12 +348,12 @@ function replicaTable(watched, copies) {
   const content = copy => {
     if (copy.why) return html("td", { class: "bad" }, copy.why);
     if (!copy.content?.length) return html("td", { class: "soft" }, "nothing");
-    if (isCart) return html("td", {}, copy.content.join(", "));
+    if (isCart(watched)) return html("td", {}, copy.content.join(", "));
     return html("td", {}, ...copy.content.map(sibling => html("div", {}, sibling)));
   };
   const row = copy => html("tr", {}, nameCell(copy.name), role(copy), content(copy),
     html("td", {}, clockElement(watched, copy.clock ?? [])));
-  const columns = [["node"], ["role"], [isCart ? "items" : "siblings"], ["vector clock"]];
+  const columns = [["node"], ["role"], [isCart(watched) ? "items" : "siblings"], ["vector clock"]];
   return html("table", {}, html("tr", {}, ...columns.map(heading)), ...copies.map(row));
 }
 
@@ -269,6 +368,10 @@ function summarize(copies) {
   const silent = owners.filter(copy => copy.why).map(copy => copy.name);
   const sentences = [];
   if (silent.length) sentences.push(`${silent.join(", ")} cannot be read.`);
+  if (!copies.some(copy => copy.clock?.length || copy.content?.length)) {
+    if (!silent.length) return "No replica stores this key.";
+    if (silent.length < owners.length) sentences.push("The other owners do not store this key.");
+  }
   if (new Set(owners.map(copy => copy.digest).filter(Boolean)).size > 1) {
     sentences.push("The owners differ until handoff, read repair or anti-entropy updates them.");
   }
@@ -293,31 +396,57 @@ function showStory() {
   const [left, right] = sides().map(side => side.map(copyOf));
   const { next, text } = narrate(joinClocks(left), joinClocks(right));
   const box = copies => html("div", { class: "scroll" }, replicaTable(story, copies));
-  const link = split ? html("div", { class: "link bad" }, "split")
-    : html("div", { class: "link good" }, "← connected →");
+  const beside = foreignNodes().length ? [box(foreignNodes().map(copyOf))] : [];
+  beside[0]?.classList.add("beside");
   byId("story").hidden = false;
-  show(byId("sides"), box(left), link, box(right));
+  show(byId("sides"), box(left), linkElement(), box(right), ...beside);
   show(byId("narration"), html("span", {}, ...text));
-  byId("split").disabled = Boolean(split);
+  byId("split").disabled = Boolean(split) || foreignNodes().length > 0;
   byId("join").disabled = !split;
   for (const button of byId("story").querySelectorAll("button")) {
     button.classList.toggle("primary", button.id === next);
   }
 }
 
+/** Returns the nodes of a side that run and can reach each other. */
+const workingNodes = side => side.filter(name => !faults[name] && !isDown(name));
+
+/** Shows whether the two sides can reach each other. */
+function linkElement() {
+  const link = (type, text) => html("div", { class: `link ${type}` }, text);
+  const bridges = foreignNodes().join(", ");
+  if (split && bridges) return link("hint", `bridged by ${bridges}`);
+  if (split) return link("bad", "split");
+  if (sides().some(side => !workingNodes(side).length)) return link("bad", "no link");
+  const isWhole = sides().every(side => workingNodes(side).length === side.length);
+  return isWhole ? link("good", "← connected →") : link("hint", "partly connected");
+}
+
 /** Returns what the clocks of the two sides mean, and the id of the button to press next. */
 function narrate(left, right) {
   const clock = entries => html("span", { class: "clock" }, clockElement(story, entries));
   const [isLeftAhead, isRightAhead] = [!descends(right, left), !descends(left, right)];
+  if (isStale(story)) return { text: ["The cart's replicas cannot be read."] };
+  if (foreignNodes().length) {
+    return { next: split && "join", text: [html("b", {}, "This cluster cannot be split. "),
+      `cartwheel dev did not start ${foreignNodes().join(", ")}, so it cannot cut those links.`] };
+  }
   if (split) {
-    story.diverged = isLeftAhead && isRightAhead ? [left, right] : null;
+    // Nodes that do not answer take their clocks with them, but the versions stay concurrent.
+    const isComplete = story.found.copies.every(copy => copy.clock);
+    if (isLeftAhead && isRightAhead) story.diverged = [left, right];
+    else if (isComplete) story.diverged = null;
     if (story.diverged) {
       return { next: "join", text: [html("b", {}, "The clocks are concurrent. "), "Neither ",
-        clock(left), " nor ", clock(right), " includes the other, so a merge must keep both."] };
+        clock(story.diverged[0]), " nor ", clock(story.diverged[1]),
+        " includes the other, so a merge must keep both."] };
     }
     if (!isLeftAhead && !isRightAhead) {
-      return { next: "add-left", text: [html("b", {}, "The network is split. "),
-        "Both sides still accept writes, because fallbacks stand in for unreachable owners."] };
+      const { w } = cluster.ring.buckets.find(bucket => bucket.name === story.bucket);
+      const writes = split.every(side => workingNodes(side).length >= w)
+        ? "Both sides still accept writes, because fallbacks stand in for unreachable owners."
+        : `A side with fewer than ${w} working nodes has no write quorum.`;
+      return { next: "add-left", text: [html("b", {}, "The network is split. "), writes] };
     }
     const [ahead, next] = isLeftAhead ? ["left", "add-right"] : ["right", "add-left"];
     return { next, text: [html("b", {}, `The ${ahead} side is ahead. `), "Its clock ",
@@ -327,7 +456,12 @@ function narrate(left, right) {
     return { next: "split", text: ["These are the replicas of the cart ", html("b", {}, story.key),
       ". Follow the four steps to make them diverge and merge, as in the Dynamo paper."] };
   }
-  const owners = story.found.copies.filter(copy => copy.is_owner && !faults[copy.name]);
+  const owners = story.found.copies.filter(copy => copy.is_owner);
+  const missing = owners.filter(copy => copy.why || faults[copy.name]).map(copy => copy.name);
+  if (missing.length) {
+    return { text: [html("b", {}, "The merge cannot be confirmed. "),
+      `It needs every owner, and these are down or cut off: ${missing.join(", ")}.`] };
+  }
   const hasBoth = copy => story.diverged.every(side => descends(copy.clock ?? [], side));
   if (!owners.every(hasBoth)) {
     return { text: [html("b", {}, "Merging… "), "The nodes reconnect and hand off their hints."] };
@@ -339,7 +473,7 @@ function narrate(left, right) {
 
 function addOnSide(side, sku) {
   const [node] = sides()[side].filter(name => !faults[name]).concat(sides()[side]);
-  return control(`/v1/carts/${story.key}/items`, { sku }, "POST", node);
+  return addItem(story, sku, node);
 }
 
 // The charts
@@ -349,7 +483,8 @@ function addSample() {
   const nodes = cluster.nodes.filter(node => !node.why);
   const previous = samples.at(-1);
   const down = cluster.nodes.map(node => node.name).filter(isDown).join(", ");
-  const outage = split ? "split" : down && `${down} down`;
+  const cutOff = cutOffNodes().join(", ");
+  const outage = split ? "split" : down && `${down} down` || cutOff && `${cutOff} cut off`;
   const sample = { time, nodes, outage, hints: sum(nodes.map(node => node.hints)) };
   for (const kind of ["read", "write"]) {
     const requests = node => {
@@ -453,18 +588,33 @@ function showShopper({ is_shopping, additions }) {
 const via = node => node ? { "cartwheel-dev-node": node } : {};
 
 /** Returns the status and the JSON body of a GET. The status is 0 if there was no response. */
-async function get(path, node) {
-  const response = await fetch(path, { headers: via(node) }).catch(() => null);
-  return { status: response?.status ?? 0, body: await response?.json().catch(() => null) };
+async function get(path, node, signal) {
+  const signals = [AbortSignal.timeout(POLL_TIMEOUT_MS), ...signal ? [signal] : []];
+  try {
+    const response = await fetch(path, { headers: via(node), signal: AbortSignal.any(signals) });
+    return { status: response.status, body: isJson(response) ? await response.json() : null };
+  } catch {
+    return { status: 0, body: null };
+  }
 }
 
+const isJson = response => response.headers.get("content-type")?.includes("json");
+
 /**
- * Like `get`, for a body whose `field` lists nodes. A node cannot see across a split, so one on
- * each side is asked, and their lists are merged.
+ * Like `get`, for a body whose `field` lists nodes. A node cannot see across a cut, so one on each
+ * side is asked, and their lists are merged. If the faults change meanwhile, it starts again,
+ * because the node that was asked may have been paused.
  */
 async function getFromAllSides(path, field) {
-  const nodes = split?.map(side => side.find(name => !faults[name])) ?? [null];
-  const responses = await Promise.all(nodes.map(node => get(path, node)));
+  const { signal } = polls;
+  const connected = (split ?? [Object.keys(faults)]).map(side => side.find(name => !faults[name]));
+  const nodes = [...connected.filter(Boolean), ...cutOffNodes()];
+  const asked = nodes.length ? nodes : [null];
+  // `cartwheel dev` chooses a node that answers, if any will do.
+  if (!split && connected[0]) asked[0] = null;
+  const responses = await Promise.all(asked.map(node => get(path, node, signal)));
+  if (signal.aborted) return getFromAllSides(path, field);
+
   const good = responses.filter(({ status, body }) => status === 200 && body);
   if (!good.length) return responses[0];
   const byName = new Map();
@@ -474,30 +624,54 @@ async function getFromAllSides(path, field) {
   return { status: 200, body: { ...good[0].body, [field]: [...byName.values()] } };
 }
 
-/** Sends a change to `cartwheel dev`, and shows its effect or its error. */
+/** Sends a change to `cartwheel dev` or to a node, and shows its effect or its error. */
 async function control(path, value, method = "PUT", node = null) {
   const headers = { "content-type": "application/json", ...via(node) };
-  const request = { method, headers, body: JSON.stringify(value) };
-  const response = await fetch(path, request).catch(() => null);
-  byId("problem").hidden = Boolean(response?.ok);
-  // The nodes describe an error in JSON, and `cartwheel dev` in plain text.
-  const isJson = response?.headers.get("content-type")?.includes("json");
-  const problem = isJson ? (await response.json()).error : await response?.text();
-  byId("problem").textContent = response ? problem ?? "" : "cartwheel dev is not running.";
+  const signal = AbortSignal.timeout(CHANGE_TIMEOUT_MS);
+  let problem = "";
+  try {
+    const response = await fetch(path, { method, headers, signal, body: JSON.stringify(value) });
+    // The nodes describe an error in JSON, and `cartwheel dev` in plain text.
+    if (!response.ok) {
+      problem = isJson(response) ? (await response.json()).error : await response.text();
+      problem ||= `The request failed with status ${response.status}.`;
+    }
+  } catch {
+    problem = "There was no answer, so the change may or may not have taken effect.";
+  }
+  byId("problem").hidden = !problem;
+  byId("problem").textContent = problem;
   await updateDev();
-  await updateStory();
+  await Promise.all([updateStory(), updateLookup()]);
+}
+
+function addItem({ bucket, key }, sku, node) {
+  const path = `/v1/carts/${encodeURIComponent(key)}/items?${new URLSearchParams({ bucket })}`;
+  return control(path, { sku }, "POST", node);
 }
 
 /** Updates the faults and the shopper. Returns false on a node's own port, which has neither. */
 async function updateDev() {
   const { status, body } = await get("/dev/state");
-  if (status !== 200 || !body) return status === 0;
+  if (status !== 0 && status !== 200 && !devAge.answeredAt) return false;
+  noteAnswer(devAge, status === 200);
+  if (status !== 200) return true;
+
+  const before = JSON.stringify([faults, split]);
   // A node that has left the cluster may still run, but belongs to neither side.
   const isListed = ([name]) => !cluster || cluster.nodes.some(node => node.name === name);
   faults = Object.fromEntries(Object.entries(body.faults).filter(isListed));
   const halves = [true, false]
     .map(isLeft => Object.keys(faults).filter(name => body.split.includes(name) === isLeft));
   split = halves.every(side => side.length) ? halves : null;
+  if (JSON.stringify([faults, split]) !== before) {
+    polls.abort();
+    polls = new AbortController();
+  }
+
+  byId("heal-all").hidden = false;
+  byId("heal-all").disabled = !body.split.length && !Object.values(body.faults).some(Boolean);
+  showGateways();
   showShopper(body);
   showCluster();
   return true;
@@ -505,12 +679,8 @@ async function updateDev() {
 
 async function updateCluster() {
   const { status, body } = await getFromAllSides("/v1/status", "nodes");
-  isReachable = status === 200 && Boolean(body);
-  let verdict = isReachable ? body.verdict : NO_ANSWER;
-  if (split) verdict = `split: ${split.map(side => side.join(", ")).join(" cannot reach ")}`;
-  byId("verdict").className = verdict.startsWith("healthy") ? "good" : "bad";
-  show(byId("verdict"), new Text(verdict));
-  if (isReachable) {
+  noteAnswer(clusterAge, status === 200 && Boolean(body));
+  if (!clusterAge.hasFailed) {
     cluster = body;
     addSample();
     showCharts();
@@ -519,28 +689,34 @@ async function updateCluster() {
   showCluster();
 }
 
-/** Fetches the replicas of a watched key. Returns the reason if that fails. */
+/**
+ * Fetches the replicas of a watched key. If no node answers, the last ones stay, and are stale.
+ * Returns the reason if there are none to show.
+ */
 async function updateCopies(watched) {
   const path = [watched.bucket, watched.key].map(encodeURIComponent).join("/");
+  const request = watched.request = {};
   const { status, body } = await getFromAllSides(`/v1/copies/${path}`, "copies");
-  if (status !== 200) return status < 500 && body?.error || NO_ANSWER;
-  if (!body?.copies.length) return `There is no bucket ${watched.bucket}.`;
-  watched.found = body;
-  learnWriters(watched);
+  // A later request may have overtaken this one.
+  if (request !== watched.request) return;
+  noteAnswer(watched, status === 200);
+  if (status === 200 && body?.copies.length) {
+    watched.found = body;
+    return learnWriters(watched);
+  }
+  if (status === 0 || status >= 500) return watched.found ? undefined : NO_ANSWER;
+  watched.found = null;
+  return status === 200 ? `There is no bucket ${watched.bucket}.` : body?.error ?? NO_ANSWER;
 }
 
 async function updateLookup() {
   const asked = lookup;
-  if (!asked || !cluster) return;
+  if (!asked) return;
   const why = await updateCopies(asked);
-  if (why && asked === lookup) {
-    lookup.found = null;
-    show(byId("copies"), html("p", { class: "note bad" }, why));
-  }
+  if (why && asked === lookup) show(byId("copies"), html("p", { class: "note bad" }, why));
   showCluster();
 }
 
-/** After a failure the story keeps its last replicas, and the verdict says what is wrong. */
 async function updateStory() {
   if (!split && Object.keys(faults).length < MIN_STORY_NODES) {
     story.found = null;
@@ -549,6 +725,16 @@ async function updateStory() {
   }
   await updateCopies(story);
   showCluster();
+}
+
+/** Lists the nodes of `cartwheel dev` through which an item can be added. */
+function showGateways() {
+  const select = byId("via");
+  const chosen = select.value;
+  const options = Object.keys(faults).map(name => html("option", { value: name }, `via ${name}`));
+  show(select, html("option", { value: "" }, "any node"), ...options);
+  select.value = Object.hasOwn(faults, chosen) ? chosen : "";
+  select.hidden = false;
 }
 
 function showBuckets() {
@@ -561,9 +747,11 @@ function showBuckets() {
 }
 
 function showCluster() {
+  showStaleness();
+  showNodes();
+  byId("add-item").disabled = !(cluster && lookup?.found && isCart(lookup));
   if (!cluster) return;
   showRing();
-  showNodes();
   if (lookup?.found) showCopies();
   if (story.found) showStory();
 }
@@ -578,10 +766,19 @@ byId("split").addEventListener("click", () => control("/dev/split", sides()[0]))
 byId("add-left").addEventListener("click", () => addOnSide(0, "milk"));
 byId("add-right").addEventListener("click", () => addOnSide(1, "tea"));
 byId("join").addEventListener("click", () => control("/dev/split", []));
+byId("heal-all").addEventListener("click", () => control("/dev/faults", undefined, "DELETE"));
+byId("add").addEventListener("submit", event => {
+  event.preventDefault();
+  addItem(lookup, byId("sku").value, byId("via").value);
+  // The field is required, so a double click adds only one item.
+  byId("sku").value = "";
+});
 byId("find").addEventListener("submit", event => {
   event.preventDefault();
   const [bucket, key] = [byId("bucket").value, byId("key").value];
   lookup = watch(bucket, key);
+  show(byId("copies"), html("p", { class: "note" }, "Looking up…"));
+  showCluster();
   history.replaceState(null, "", `?${new URLSearchParams({ bucket, key })}`);
   updateLookup();
 });
@@ -591,3 +788,5 @@ if (query.get("key")) {
   byId("key").value = lookup.key;
 }
 [updateDev, updateCluster, updateLookup, updateStory].forEach(poll);
+// Data grows stale without any response.
+setInterval(showCluster, POLL_MS);

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{
-    Extension,
+    Extension, Router,
     extract::{Path, RawQuery, State},
     http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE},
     response::IntoResponse,
+    routing::get,
 };
 use cartwheel_client::{
     Client, Directory, Dot, Error, Kind, Line, LocalReplica, MAX_KEY, NodeId, Options, Refusal,
@@ -32,8 +33,21 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'";
 
+/// The member that an incarnation belongs to.
+struct Writer<'a> {
+    name: &'a str,
+    /// The incarnation's place among the member's, which only the member itself knows.
+    run: Option<usize>,
+}
+
+/// Returns the route of the console's page. It needs no node, so `cartwheel dev` can serve it while
+/// all nodes are down.
+pub fn console_page() -> Router {
+    Router::new().route("/", get(page))
+}
+
 /// Returns the page, with its style sheet and its script inlined.
-pub(crate) async fn page() -> impl IntoResponse {
+async fn page() -> impl IntoResponse {
     let headers = [(CONTENT_TYPE, "text/html; charset=utf-8"), (CONTENT_SECURITY_POLICY, POLICY)];
     let page = include_str!("console.html")
         .replace("/* console.css */", include_str!("console.css"))
@@ -141,13 +155,23 @@ pub(crate) async fn copies(
     Ok(ReadAnswer(json!({ "partition": partition, "copies": Vec::from_iter(copies) })))
 }
 
-/// Returns the name of the member for each incarnation that a reachable member knows.
-async fn writers<'a>(client: &Client, ring: &'a Directory) -> BTreeMap<u64, &'a str> {
+/// Returns the member of each incarnation that a reachable member knows.
+async fn writers<'a>(client: &Client, ring: &'a Directory) -> BTreeMap<u64, Writer<'a>> {
     let statuses = ring.members.iter().map(|node| client.status_at(&node.address, NODE_TIMEOUT));
     // What only a silent node knows stays unnamed.
-    let statuses = join_all(statuses).await.into_iter().flatten();
-    let named = |(incarnation, node)| Some((incarnation, &*ring.member(NodeId(node))?.name));
-    statuses.flat_map(|status| status.known_incarnations).filter_map(named).collect()
+    let mut writers = BTreeMap::new();
+    for status in join_all(statuses).await.into_iter().flatten() {
+        // A node lists its own incarnations first, from the oldest on.
+        for (run, (incarnation, node)) in status.known_incarnations.into_iter().enumerate() {
+            let Some(member) = ring.member(NodeId(node)) else { continue };
+            let writer =
+                writers.entry(incarnation).or_insert(Writer { name: &member.name, run: None });
+            if node == status.node {
+                writer.run = Some(run);
+            }
+        }
+    }
+    writers
 }
 
 /// Reads one node's replica, with a line of text for each cart item or sibling.
@@ -184,14 +208,16 @@ fn in_lines<T>(
 
 fn describe(
     replica: Result<LocalReplica<Vec<String>>, Error>,
-    writers: &BTreeMap<u64, &str>,
+    writers: &BTreeMap<u64, Writer<'_>>,
 ) -> Json {
     let entry = |Dot { actor, counter }: Dot| {
-        let node = writers.get(&actor.incarnation.0);
+        let node = writers.get(&actor.incarnation.0).map(|writer| writer.name);
         json!({ "node": node, "actor": actor.to_string(), "counter": counter })
     };
     match replica {
-        Ok(LocalReplica { content, clock, digest, hint_targets, .. }) => {
+        Ok(LocalReplica { content, mut clock, digest, hint_targets, .. }) => {
+            // The page numbers the actors of a node in this order, from the oldest on.
+            clock.sort_by_key(|dot| writers.get(&dot.actor.incarnation.0).map(|it| it.run));
             let digest = format!("{digest:032x}");
             let clock = Vec::from_iter(clock.into_iter().map(entry));
             json!({

@@ -40,7 +40,6 @@ use cartwheel_client::{
 use tokio::sync::{OnceCell, watch};
 use tower_service::Service;
 
-pub use self::shown_cart::ShownCart;
 use self::{
     access::Access,
     body::{Bodies, Buffered},
@@ -48,6 +47,7 @@ use self::{
     response::Failure,
     tokens::{Right, expiry::ExpiredUses},
 };
+pub use self::{console::console_page, shown_cart::ShownCart};
 
 /// The OpenAPI description of the routes.
 const DESCRIPTION: &str = include_str!("openapi.json");
@@ -105,9 +105,9 @@ pub fn start(site: Site) -> (Router, watch::Receiver<TokenReport>) {
 
 fn routes(api: Arc<Api>, pages: Router) -> Router {
     let of_cluster = Router::new()
-        .route("/", get(console::page))
         .route("/v1/status", get(console::status))
         .with_state(api.clone())
+        .merge(console_page())
         .merge(pages)
         .route_layer(from_fn(access::refuse_prefix));
     let keys = get(registers::get).put(registers::put).delete(registers::delete);

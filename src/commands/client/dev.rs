@@ -11,7 +11,7 @@ use crate::{
 /// Runs the cluster until Ctrl-C.
 pub(crate) fn run(args: &DevArgs) -> Result<Exit, Failure> {
     serve::check_node_options(&args.node_option)?;
-    let ended = dev::run(args, &binary::path()?, &greeting);
+    let ended = dev::run(args, &binary::path()?, &cartwheel_http::console_page(), &greeting);
     ended.map(|()| Exit::Done).map_err(|error| match error {
         DevError::PortTaken { .. } => Failure::arguments(error),
         DevError::Failed(_) => Failure::crashed(error),

@@ -74,7 +74,7 @@ try {
   await press("Split the network");
   await page.getByText(/^split: n[1-4], n[1-4] cannot reach n[1-4], n[1-4]$/).waitFor();
   const refusal = { status: 503, json: { error: "too few nodes" } };
-  await page.route("**/items", route => route.fulfill(refusal));
+  await page.route("**/items?bucket=carts", route => route.fulfill(refusal));
   await press("Add milk on the left");
   await page.getByText("too few nodes", { exact: true }).waitFor();
   assert.deepEqual(errors, []);
