@@ -12,6 +12,7 @@
 pub mod bench;
 pub mod cluster;
 pub mod dev;
+mod log_times;
 mod options;
 mod orphans;
 pub mod pinned;

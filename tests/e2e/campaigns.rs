@@ -67,6 +67,10 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
     assert!(said.contains("✓ every acknowledged addition was on W disks"), "{said}");
     assert!(!store.path().join("latest/snapshots").exists());
     let history = fs::read_to_string(store.path().join("latest/history.jsonl")).expect("a history");
+    let origin = history.lines().nth(1).expect("a second event");
+    assert!(origin.contains(r#""f":"origin","value":"2"#), "{origin}");
+    let page = fs::read_to_string(store.path().join("latest/report.html")).expect("a page");
+    assert!(page.contains(r#".log","node":"n1","lines":[["#), "the timeline lacks n1's log");
     for (finding, code) in [(r#""short-count":1"#, 1), (r#""error":"unreadable""#, 2)] {
         let edited = history.replace(r#""short-count":0"#, finding);
         fs::write(store.path().join("latest/edited.jsonl"), edited).expect("it is written");

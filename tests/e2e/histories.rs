@@ -71,3 +71,19 @@ fn directory_stands_for_its_history() {
     fs::write(&history, CARTS).expect("a history");
     assert_eq!(check(dir.path(), &[]), check(&history, &[]));
 }
+
+#[test]
+fn report_is_written_on_request_and_overwrites_nothing() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let history = dir.path().join("history.jsonl");
+    for (name, events, key) in [("carts", CARTS, "cart-"), ("registers", REGISTERS, "key ")] {
+        fs::write(&history, events).expect("a history");
+        let report = dir.path().join(name);
+        let options = ["--report", report.to_str().expect("a path in UTF-8")];
+        assert_eq!(check(&history, &options), check(&history, &[]));
+        let page = fs::read_to_string(&report).expect("a page");
+        assert!(page.contains(&format!(r#""keys":[{{"name":"{key}"#)), "{name}");
+        assert!(page.contains(">UNKNOWN</h1>") && page.contains("kill of n"), "{name}");
+        assert_eq!(check(&history, &options).0, 254);
+    }
+}

@@ -1,4 +1,4 @@
-# Shared by console/run and shop/run, which source it with their own arguments.
+# Shared by console/run, report/run and shop/run, which source it with their own arguments.
 # It sets $cartwheel, $root and $port, and enters a temporary directory. On exit it removes that
 # directory, and stops what runs in the background.
 if [[ ! -f ${1-} || ! -x $1 ]]; then

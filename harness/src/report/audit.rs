@@ -9,6 +9,7 @@ use super::{
     explained::{Diagnosis, Row},
     property::{Evidence, Property, Status},
     story::{MAX_PER_CLASS, Story},
+    timeline::{Anchor, Finding},
 };
 use crate::words::{counted, listed, percent, seconds, thousands};
 
@@ -91,10 +92,12 @@ fn copies(audit: &Audit, is_conclusive: bool) -> Property {
 /// Adds the audit's findings to the anomalies that the clients saw.
 pub(super) fn explain(audit: &Audit, diagnosis: &mut Diagnosis) {
     diagnosis.times_ns.extend(audit.short.iter().map(|short| short.time_ns));
+    let finding = |short: &Shortfall| Finding::new(CLASS, Anchor::Item(short.add_id.clone()));
+    diagnosis.findings.extend(audit.short.iter().map(finding));
     diagnosis.stories.extend(audit.short.iter().take(MAX_PER_CLASS).map(|short| Story {
         class: CLASS,
         text: describe(short, audit.counts_zones),
-        add_id: Some(short.add_id.clone()),
+        anchor: Anchor::Item(short.add_id.clone()),
         steps: Vec::new(),
         picture: Some(String::new()),
     }));

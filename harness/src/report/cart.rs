@@ -8,10 +8,13 @@ use super::{
     explained::{Diagnosis, Explained, Row},
     history::History,
     property::{self, Property},
+    timeline::Model,
 };
 use crate::words::{counted, thousands};
 
 impl Explained for cart::Results {
+    const MODEL: Model = Model::Carts;
+
     fn properties(&self, history: &History, writable: &Writable) -> Vec<Property> {
         let mut properties = property::of_carts(self, history);
         // A history from another harness may say nothing about availability.

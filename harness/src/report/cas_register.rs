@@ -13,13 +13,18 @@ use super::{
     property::{Evidence, Property},
     story::{self, MAX_PER_CLASS, Role, Step, Story},
     svg::lanes,
+    timeline::{Anchor, Finding, Model},
 };
 use crate::words::{counted, listed, seconds, thousands};
 
+/// The class of a violation of linearizability.
+const CLASS: &str = "violation";
 /// The maximum number of possible values that a story lists.
 const MAX_VALUES: usize = 6;
 
 impl Explained for cas_register::Results {
+    const MODEL: Model = Model::Registers;
+
     fn properties(&self, _: &History, _: &Writable) -> Vec<Property> {
         let evidence = Evidence {
             violations: self.invalid_key_count,
@@ -41,6 +46,7 @@ impl Explained for cas_register::Results {
             pattern: None,
             stories: examples.map(|violation| explain(violation, &history.faults)).collect(),
             times_ns: completions.map(|completed| completed.time_ns).collect(),
+            findings: self.violations.iter().map(finding).collect(),
         }
     }
 
@@ -71,6 +77,14 @@ impl Explained for cas_register::Results {
         ));
         rows.push(("keys", thousands(self.key_count)));
         rows
+    }
+}
+
+fn finding(violation: &Violation) -> Finding {
+    Finding {
+        remark: format!("the register could only hold {}", possible_values(violation)),
+        legal_order: Some(violation.legal_order.clone()),
+        ..Finding::new(CLASS, Anchor::Invocation(violation.operation.invoked.position))
     }
 }
 
@@ -110,9 +124,9 @@ fn explain(violation: &Violation, faults: &Faults) -> Story {
     };
 
     Story {
-        class: "violation",
+        class: CLASS,
         text,
-        add_id: None,
+        anchor: Anchor::Invocation(operation.invoked.position),
         steps: operations.iter().zip(&bars).map(step).collect(),
         picture: Some(lanes::render(&bars, &format!("could only hold {values}"))),
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use cartwheel_campaign::driver::AdditionTraces;
 use cartwheel_checker::{
     EventType,
-    cart::{self, Anomaly, Class},
+    cart::{self, Anomaly, Class, Diverged},
     writable::Refused,
 };
 
@@ -15,8 +15,10 @@ use super::{
     explained::Diagnosis,
     history::{History, Operation},
     pattern::{Pattern, Survey},
-    story::{MAX_PER_CLASS, Sources},
+    story::{DIVERGED, FAILED_WRITE, MAX_PER_CLASS, Sources, class_name},
+    timeline::{Anchor, Finding, Proof},
 };
+use crate::words::listed;
 
 /// The operations among which a class of anomalies is compared with the rest.
 #[derive(Clone, Copy)]
@@ -38,6 +40,7 @@ pub(super) fn of_carts(
 ) -> Diagnosis {
     let Some((subject, keys)) = Subject::worst(check, refused) else { return Diagnosis::default() };
     let mut survey = Survey::new(keys.into_iter(), check.ops.values().map(|it| it.count).sum());
+    let findings = findings(check, refused);
     let mut marks = marks(check, refused);
     let mut times_ns = Vec::new();
     history.scan(|operation| {
@@ -69,7 +72,67 @@ pub(super) fn of_carts(
         examples.iter().map(|anomaly| sources.anomaly(anomaly, trace(&anomaly.add_id))).collect();
     stories.extend(diverged.into_iter().map(|cart| sources.divergence(cart)));
     stories.extend(refused.iter().filter_map(|write| sources.refusal(write)));
-    Diagnosis { pattern: pattern.text, stories, times_ns }
+    Diagnosis { pattern: pattern.text, stories, times_ns, findings }
+}
+
+/// Lists every anomaly, under the name that its story has.
+fn findings(check: &cart::Results, refused: &[Refused]) -> Vec<Finding> {
+    let stale = if check.fresh_reads { &check.stale[..] } else { &[] };
+    let classes = [
+        (Class::Lost, &check.lost[..]),
+        (Class::Resurrected, &check.resurrected),
+        (Class::Phantom, &check.phantom),
+        (Class::Duplicated, &check.duplicated),
+        (Class::Denied, &check.denied),
+        (Class::StaleStrict, &check.stale_strict),
+        (Class::Unseen, &check.unseen),
+        (Class::Misreported, &check.misreported),
+        (Class::Stale, stale),
+    ];
+
+    let mut findings = Vec::new();
+    for (class, add_ids) in classes {
+        for add_id in add_ids.iter().filter(|add_id| !repeats_a_loss(check, class, add_id)) {
+            let mut details = check.anomalies.iter();
+            let read = details.find(|it| it.class == class && it.add_id == *add_id);
+            let proof = match class {
+                Class::Lost => Proof::Missing,
+                Class::Resurrected => Proof::Back,
+                Class::Phantom | Class::Denied => Proof::Returned,
+                Class::Duplicated
+                | Class::StaleStrict
+                | Class::Unseen
+                | Class::Misreported
+                | Class::Stale => {
+                    read.and_then(|it| it.read_index).map_or(Proof::Unknown, Proof::Read)
+                }
+            };
+            let anchor = Anchor::Item(add_id.clone());
+            findings.push(Finding { proof, ..Finding::new(class_name(class), anchor) });
+        }
+    }
+
+    for Diverged { cart, differing, .. } in &check.diverged {
+        if differing.is_empty() {
+            findings.push(Finding::new(DIVERGED, Anchor::Key(cart.clone())));
+        }
+        findings.extend(differing.iter().map(|(add_id, holders)| Finding {
+            remark: format!("it is only on {}", listed(holders, "and")),
+            ..Finding::new(DIVERGED, Anchor::Item(add_id.clone()))
+        }));
+    }
+    findings.extend(failed_writes(refused));
+    findings
+}
+
+/// Returns the writes that were wrongly `refused` as findings.
+pub(super) fn failed_writes(refused: &[Refused]) -> impl Iterator<Item = Finding> {
+    refused.iter().map(|write| Finding::new(FAILED_WRITE, Anchor::Completion(write.index)))
+}
+
+/// Strict final reads miss every lost addition, so those are not reported again as stale reads.
+fn repeats_a_loss(check: &cart::Results, class: Class, add_id: &String) -> bool {
+    class == Class::StaleStrict && check.lost.binary_search(add_id).is_ok()
 }
 
 impl Subject {
@@ -149,11 +212,7 @@ fn examples<'a>(
     };
     let mut examples = Vec::new();
     for class in check.anomalies.chunk_by(|one, other| one.class == other.class) {
-        // Strict final reads miss every lost addition, so those are not told again as stale reads.
-        let is_new = |anomaly: &&Anomaly| {
-            anomaly.class != Class::StaleStrict
-                || check.lost.binary_search(&anomaly.add_id).is_err()
-        };
+        let is_new = |it: &&Anomaly| !repeats_a_loss(check, it.class, &it.add_id);
         let mut class: Vec<_> = class.iter().filter(is_new).collect();
         class.sort_by_key(|it| (!is_typical(it), !traces.contains_key(&it.add_id)));
         let mut carts = BTreeSet::new();

@@ -7,7 +7,12 @@ use cartwheel_campaign::{
 };
 use cartwheel_checker::writable::Writable;
 
-use super::{history::History, property::Property, story::Story};
+use super::{
+    history::History,
+    property::Property,
+    story::Story,
+    timeline::{Finding, Model},
+};
 
 /// A label and its text.
 pub(crate) type Row = (&'static str, String);
@@ -23,6 +28,9 @@ pub(super) struct Finished<'a, C> {
 /// The results of a workload's checker, as reports explain them. `writable` has the results of the
 /// availability checker, which are empty if it did not run.
 pub(crate) trait Explained: Check {
+    /// What the operations of the history are.
+    const MODEL: Model;
+
     /// The properties that the checker verifies.
     fn properties(&self, history: &History, writable: &Writable) -> Vec<Property>;
 
@@ -68,6 +76,8 @@ pub(crate) struct Diagnosis {
     pub(super) stories: Vec<Story>,
     /// The places of the anomalies on the time axis.
     pub(super) times_ns: Vec<i64>,
+    /// Every anomaly that the checkers list, the worst class first.
+    pub(super) findings: Vec<Finding>,
 }
 
 /// What a workload achieved, and its worst kind of failure.

@@ -1,6 +1,9 @@
 //! `cartwheel check`: selects a checker by name, and runs it on a history file.
 
-use std::{cell::RefCell, path::Path};
+use std::{
+    cell::RefCell,
+    path::{Path, PathBuf},
+};
 
 use cartwheel_campaign::{
     driver::{AdditionTraces, Judged, Record, Required},
@@ -10,11 +13,13 @@ use cartwheel_campaign::{
 use cartwheel_checker::{ReadError, Value, Verdict, cart, cas_register, duplicates, set, set_full};
 
 use super::{
-    brief,
+    brief, diagnosis,
     explained::Explained,
     history::History,
-    property,
+    page, property,
+    story::class_name,
     summary::{Summary, availability, list},
+    timeline::{Anchor, Finding, Model, Proof},
 };
 use crate::words::counted;
 
@@ -43,6 +48,20 @@ pub struct Checked {
     pub summary: Summary,
     /// The checker's full results.
     pub results: serde_json::Value,
+    path: PathBuf,
+    model: Model,
+}
+
+impl Checked {
+    /// Renders the HTML report, which takes three more passes over the history.
+    ///
+    /// # Errors
+    /// A log of the history's campaign cannot be read.
+    pub fn page(&self) -> anyhow::Result<String> {
+        // If the file cannot be read, the summary says so.
+        let history = History::read(&self.path, &[]).unwrap_or_default();
+        page::of_history(&self.summary, &history, self.model)
+    }
 }
 
 impl Checker {
@@ -109,7 +128,7 @@ pub fn check_file(
     }
 }
 
-fn explain(path: &Path, judged: &Judged<impl Explained>) -> serde_json::Result<Checked> {
+fn explain<C: Explained>(path: &Path, judged: &Judged<C>) -> serde_json::Result<Checked> {
     // If the file cannot be read, the checker has already said so.
     let history = History::read(path, judged.check.lost()).unwrap_or_default();
     let subject = path.display().to_string();
@@ -119,7 +138,12 @@ fn explain(path: &Path, judged: &Judged<impl Explained>) -> serde_json::Result<C
         None => summary.facts.push(("faults", list(&history.faults.counts()))),
     }
     summary.facts.extend(availability(&history));
-    Ok(Checked { summary, results: serde_json::to_value(judged)? })
+    Ok(Checked {
+        summary,
+        results: serde_json::to_value(judged)?,
+        path: path.to_owned(),
+        model: C::MODEL,
+    })
 }
 
 fn describe(convention: &cas_register::Convention) -> String {
@@ -154,7 +178,10 @@ fn check_availability(path: &Path, record: &Record) -> serde_json::Result<Checke
         results["error"] = error.into();
     }
     summary.list_results(&results);
-    Ok(Checked { summary, results })
+    summary.diagnosis.findings = diagnosis::failed_writes(&found.refused).collect();
+    let is_cas = record.setup.workload.is_some_and(Workload::is_cas);
+    let model = if is_cas { Model::Registers } else { Model::Carts };
+    Ok(Checked { summary, results, path: path.to_owned(), model })
 }
 
 /// Runs `set-full` with these options, or else `set`.
@@ -202,5 +229,42 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         summary.facts.push(("duplicates", text));
     }
     summary.list_results(&results);
-    Ok(Checked { summary, results })
+    summary.diagnosis.findings = set_findings(full, &results);
+    Ok(Checked { summary, results, path: path.to_owned(), model: Model::Set })
+}
+
+/// Lists the anomalies in the results of `set-full` with these options, or else of `set`.
+fn set_findings(full: Option<set_full::Options>, results: &serde_json::Value) -> Vec<Finding> {
+    let mut classes = vec![
+        ("lost", cart::Class::Lost, Proof::Missing),
+        ("unexpected", cart::Class::Phantom, Proof::Returned),
+    ];
+    if full.is_some_and(|options| options.linearizable) {
+        classes.push(("stale", cart::Class::Stale, Proof::Unknown));
+    }
+
+    let mut findings = Vec::new();
+    for (key, class, proof) in classes {
+        let finding =
+            |name| Finding { proof, ..Finding::new(class_name(class), Anchor::Item(name)) };
+        findings.extend(elements(&results[key]).into_iter().map(finding));
+    }
+    findings
+}
+
+/// Returns the JSON of each element of an array, or of Jepsen's intervals such as `#{1..3 5}`.
+fn elements(list: &serde_json::Value) -> Vec<String> {
+    let Some(intervals) = list.as_str() else {
+        return list.as_array().into_iter().flatten().map(ToString::to_string).collect();
+    };
+    let mut elements = Vec::new();
+    for interval in intervals.trim_matches(['#', '{', '}']).split_whitespace() {
+        let (first, last) = interval.split_once("..").unwrap_or((interval, interval));
+        match (first.parse::<i64>(), last.parse()) {
+            (Ok(first), Ok(last)) => elements.extend((first..=last).map(|it| it.to_string())),
+            _ if interval == "nil" => elements.push("null".to_owned()),
+            _ => elements.push(interval.to_owned()),
+        }
+    }
+    elements
 }

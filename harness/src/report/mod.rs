@@ -22,8 +22,9 @@ mod statistics;
 mod story;
 mod summary;
 mod svg;
+mod timeline;
 
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
 
 use cartwheel_campaign::{
     driver::Results, fault::PlatformKind, history::FaultInterval, progress::say,
@@ -82,16 +83,7 @@ pub(crate) fn write(
     let fsync = summary.untested_fsync().map(|(_, text)| text.as_str());
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics, fsync })?;
     dir.write(page::STYLE_FILE, page::STYLE)?;
-    dir.write("report.html", &page::render(&campaign, &summary, notices, &logs(dir)))
-}
-
-/// The names of the nodes' log files, in the order of the nodes. Simulated nodes have none.
-fn logs(dir: &RunDir) -> Vec<String> {
-    let files = fs::read_dir(dir.join("nodes")).into_iter().flatten().flatten();
-    let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
-    let mut logs: Vec<_> = names.filter(|name| name.ends_with(".log")).collect();
-    logs.sort_by_key(|name| (name.len(), name.clone()));
-    logs
+    dir.write("report.html", &page::of_campaign(&campaign, &summary, notices)?)
 }
 
 /// Counts faults by the name of their nemesis.

@@ -33,13 +33,14 @@ struct Sample {
     cart: String,
     time_ns: i64,
     node: Option<String>,
+    served_by: Option<String>,
     is_concurrent: bool,
 }
 
 /// A circumstance that operations may share.
 #[derive(Clone, Copy)]
 enum Circumstance<'a> {
-    /// A fault of this kind that affects the client's first choice is active.
+    /// A fault of this kind that affects the operation's node is active.
     ViaAffected(&'a str),
     /// A fault of this kind begins within a second.
     ShortlyBefore(&'a str),
@@ -78,6 +79,7 @@ impl Survey {
             cart: operation.cart().to_owned(),
             time_ns,
             node: operation.node.clone(),
+            served_by: operation.served_by.clone(),
             // A write that times out overlaps others only because it takes so long.
             is_concurrent: operation.is_concurrent && operation.is_ok(),
         };
@@ -96,7 +98,8 @@ impl Survey {
 
     /// Finds the circumstance that sets the anomalies apart most clearly. Its sentence calls them
     /// `subject` (`lost additions were acknowledged`), and the rest `others`.
-    pub(super) fn pattern(&self, faults: &Faults, subject: &str, others: &str) -> Pattern {
+    pub(super) fn pattern(mut self, faults: &Faults, subject: &str, others: &str) -> Pattern {
+        let role = self.choose_nodes();
         let anomalous: Vec<_> =
             self.anomalous.iter().filter_map(|(key, it)| Some((key, it.as_ref()?))).collect();
         let samples = || anomalous.iter().map(|(_, sample)| *sample);
@@ -132,12 +135,24 @@ impl Survey {
                 0 => "none in a sample".to_owned(),
                 rest => format!("{}%", (100 * rest).div_ceil(self.others.len())),
             };
-            let (how, kind) = circumstance.describe(faults);
+            let (how, kind) = circumstance.describe(faults, role);
             pattern.text = Some(format!("{count} {subject} {how}, against {rest} of {others}."));
             pattern.kind = kind.map(str::to_owned);
             pattern.typical = typical;
         }
         pattern
+    }
+
+    /// Compares operations by the nodes that served them if the history names any, and otherwise
+    /// by the clients' first choices. Returns the words for that role.
+    fn choose_nodes(&mut self) -> &'static str {
+        let mut samples: Vec<_> =
+            self.anomalous.values_mut().flatten().chain(self.others.values_mut()).collect();
+        if samples.iter().all(|sample| sample.served_by.is_none()) {
+            return "first choice";
+        }
+        samples.iter_mut().for_each(|sample| sample.node = sample.served_by.take());
+        "serving node"
     }
 }
 
@@ -179,8 +194,8 @@ impl<'a> Circumstance<'a> {
         }
     }
 
-    /// Returns the words for the circumstance, and its kind of fault.
-    fn describe(self, faults: &Faults) -> (String, Option<&'a str>) {
+    /// Returns the words for the circumstance, and its kind of fault. `role` is that of a node.
+    fn describe(self, faults: &Faults, role: &str) -> (String, Option<&'a str>) {
         let of_kind = |kind: &'a str| faults.all().iter().filter(move |it| it.kind == kind);
         let name = |kind: &'a str| match of_kind(kind).collect::<Vec<_>>()[..] {
             [only] => only.to_string(),
@@ -192,7 +207,7 @@ impl<'a> Circumstance<'a> {
                 let nodes: BTreeSet<_> = of_kind(kind).flat_map(|fault| &fault.nodes).collect();
                 let only = nodes.first().filter(|_| nodes.len() == 1);
                 let node = only.map_or("an affected node", |node| node.as_str());
-                (format!("with {node} as the first choice during {}", name(kind)), Some(kind))
+                (format!("with {node} as the {role} during {}", name(kind)), Some(kind))
             }
             Self::ShortlyBefore(kind) => {
                 (format!("less than 1 s before {}", name(kind)), Some(kind))
@@ -202,7 +217,7 @@ impl<'a> Circumstance<'a> {
             Self::Before(fault) => {
                 (format!("before {fault} at {}", seconds(fault.from_ns)), Some(&fault.kind))
             }
-            Self::Via(node) => (format!("with {node} as the first choice"), None),
+            Self::Via(node) => (format!("with {node} as the {role}"), None),
             Self::Concurrent => ("concurrently with another write to the cart".to_owned(), None),
         }
     }

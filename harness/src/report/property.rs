@@ -91,8 +91,11 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
     } else if kept.status == Status::Holds && check.required_count < check.acknowledged_count {
         let required = thousands(check.required_count);
         let removed = thousands(check.acknowledged_count - check.required_count);
-        kept.sentence =
-            format!("{}: {required} checked; clients removed the other {removed}", kept.claim);
+        let or_excused = if check.excused.is_some() { " or excused" } else { "" };
+        kept.sentence = format!(
+            "{}: {required} checked; the other {removed} were in removal requests{or_excused}",
+            kept.claim
+        );
     }
     if let Some(excused) = check.excused {
         kept.sentence += &format!(
@@ -143,7 +146,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         kept,
         Property::new(
             "no removed item came back",
-            evidence(check.resurrected_count, removals, "removal"),
+            evidence(check.resurrected_count, removals, "acknowledged removal request"),
             format!("{} came back", counted(check.resurrected_count, "removed item")),
         ),
         with_final_reads(Property::new(

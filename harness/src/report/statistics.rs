@@ -99,8 +99,9 @@ impl Statistics {
         }
         rows.extend(self.read_latency_ms.map(|latency| ("read latency", latency.text())));
         rows.extend(self.write_latency_ms.map(|latency| ("write latency", latency.text())));
-        let removed = self.removed_count.map(|count| counted(count, "item"));
-        rows.extend(removed.map(|items| ("removed", format!("{items} with an acknowledgement"))));
+        let removed = self.removed_count.map(|count| counted(count, "addition"));
+        let how = "in acknowledged removal requests, each of which may name several";
+        rows.extend(removed.map(|additions| ("removed", format!("{additions} {how}"))));
         rows
     }
 }

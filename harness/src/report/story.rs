@@ -18,9 +18,13 @@ use super::{
         faults::{Fault, Faults},
     },
     pattern::Pattern,
+    timeline::Anchor,
 };
 use crate::words::{counted, listed, seconds};
 
+/// The classes of anomalies that the cart checker's [`Class`] lacks.
+pub(super) const DIVERGED: &str = "diverged";
+pub(super) const FAILED_WRITE: &str = "failed write";
 /// The maximum number of stories about one class of anomalies.
 pub(super) const MAX_PER_CLASS: usize = 3;
 /// The maximum number of faults that a sentence names, and that a timeline shows.
@@ -33,8 +37,8 @@ pub(crate) struct Story {
     /// The class of the anomaly, in a word or two.
     pub(super) class: &'static str,
     pub(super) text: String,
-    /// The id to search the history for.
-    pub(super) add_id: Option<String>,
+    /// What the anomaly is about, such as an id to search the history for.
+    pub(super) anchor: Anchor,
     /// What happened, in order.
     pub(super) steps: Vec<Step>,
     /// HTML that replaces the diagram of the steps.
@@ -113,7 +117,7 @@ impl Sources<'_> {
 
         let copies = || addition.operations.iter().filter(|it| it.is_final && it.is_local);
         let interval = write.zip(copies().next());
-        let interval = interval.map(|(write, read)| addition.interval(write, read));
+        let interval = interval.map(|(write, read)| addition.interval(write, read, None));
         let interval = interval.unwrap_or_default();
         let mut steps = interval.steps();
 
@@ -145,7 +149,8 @@ impl Sources<'_> {
             };
             text += &format!(" {what} was acknowledged{}.", interval.acknowledgement(write));
         }
-        Story::new("diverged", text, example.map(|(add_id, _)| &**add_id), steps)
+        let anchor = example.map_or(Anchor::Key(cart.clone()), |(id, _)| Anchor::Item(id.clone()));
+        Story::new(DIVERGED, text, anchor, steps)
     }
 
     pub(super) fn refusal(&self, refused: &Refused) -> Option<Story> {
@@ -168,14 +173,19 @@ impl Sources<'_> {
         );
         let mut steps = interval.steps();
         steps.push(Step::of(write, format!("write{}: not acknowledged", via(write)), Role::Write));
-        Some(Story::new("failed write", text, None, steps))
+        Some(Story::new(FAILED_WRITE, text, Anchor::Completion(refused.index), steps))
     }
 }
 
 impl Story {
-    fn new(class: &'static str, text: String, add_id: Option<&str>, mut steps: Vec<Step>) -> Self {
+    fn new(class: &'static str, text: String, anchor: Anchor, mut steps: Vec<Step>) -> Self {
         steps.sort_by_key(|step| step.from_ns);
-        Self { class, text, add_id: add_id.map(str::to_owned), steps, picture: None }
+        Self { class, text, anchor, steps, picture: None }
+    }
+
+    /// The id to search the history for, if the story is about an addition.
+    pub(super) fn add_id(&self) -> Option<&str> {
+        if let Anchor::Item(add_id) = &self.anchor { Some(add_id) } else { None }
     }
 }
 
@@ -225,11 +235,15 @@ impl<'a> Addition<'a> {
         let is_lasting = matches!(anomaly.class, Class::Lost | Class::Resurrected);
         let onset = promise.zip(proof).filter(|_| is_lasting);
         let onset = onset.map(|(write, proof)| self.onset(write, proof));
-        let interval = promise.zip(onset.or(proof)).map(|(write, read)| self.interval(write, read));
+        let last_drop =
+            trace.last().filter(|last| last.copies == 0 && anomaly.class == Class::Lost);
+        let lost_ns = last_drop.map(|last| last.time_ns);
+        let interval =
+            promise.zip(onset.or(proof)).map(|(write, read)| self.interval(write, read, lost_ns));
         let mut interval = interval.unwrap_or_default();
         let promised = promise.map(|write| interval.acknowledgement(write)).unwrap_or_default();
         let is_removal = promise.is_some_and(|write| !self.is_added_by(write));
-        let (class, mut text) = self.sentence(anomaly.class, is_removal, &promised, proof);
+        let mut text = self.sentence(anomaly.class, is_removal, &promised, proof);
 
         let suspects = &interval.later[..interval.suspects];
         // The sentence about an item that came back has already named the proof.
@@ -257,14 +271,15 @@ impl<'a> Addition<'a> {
         // Reads can miss an addition long before it is lost, as when its only copy is cut off.
         let (copies, erasures) = copies(trace, self.sources.faults);
         if anomaly.class == Class::Lost {
-            if let Some(last) = trace.last().filter(|last| last.copies == 0) {
-                let TraceStep { node, time_ns, cause, .. } = last;
+            if let Some(TraceStep { node, time_ns, cause, .. }) = last_drop {
                 let time = seconds(*time_ns);
                 text += &format!(" {node} dropped the last copy at {time} ({cause}).");
             } else if !erasures.is_empty() {
                 text += &format!(" It lost a copy in {}.", named(&erasures, true));
                 interval.disk_losses = erasures;
-            } else if let Some(write) = promise {
+            } else if let Some(write) = promise
+                && interval.rival.is_none()
+            {
                 let mut losses = self.disk_losses(write);
                 losses.retain(|loss| !is_among(loss, &suspects[..suspects.len().min(MAX_NAMED)]));
                 if !losses.is_empty() {
@@ -278,17 +293,17 @@ impl<'a> Addition<'a> {
         steps.extend(interval.steps());
         steps.extend(self.reads(|read| proof.is_some_and(|proof| std::ptr::eq(proof, read))));
         steps.extend(copies);
-        Story::new(class, text, Some(self.add_id), steps)
+        Story::new(class_name(anomaly.class), text, Anchor::Item(self.add_id.to_owned()), steps)
     }
 
-    /// Returns the name of an anomaly's class, and the sentence that states the anomaly.
+    /// Returns the sentence that states an anomaly.
     fn sentence(
         &self,
         class: Class,
         is_removal: bool,
         promised: &str,
         proof: Option<&'a Operation>,
-    ) -> (&'static str, String) {
+    ) -> String {
         let item = format!("{} in {}", self.name(), self.cart);
         let read = proof.map_or_else(
             || "a read".to_owned(),
@@ -310,21 +325,17 @@ impl<'a> Addition<'a> {
         match class {
             Class::Lost => {
                 let fate = "and never removed, but no final read has it.";
-                ("lost", format!("{item} was acknowledged{promised} {fate}"))
+                format!("{item} was acknowledged{promised} {fate}")
             }
-            Class::Resurrected => ("came back", broken("")),
             Class::Phantom => {
                 let fate = "which no client had added with that id and quantity.";
-                (
-                    "phantom",
-                    format!("{read} returned \"{}\" in {}, {fate}", self.sku(proof), self.cart),
-                )
+                format!("{read} returned \"{}\" in {}, {fate}", self.sku(proof), self.cart)
             }
-            Class::Duplicated => ("duplicate", format!("{item} appeared twice in {read}.")),
+            Class::Duplicated => format!("{item} appeared twice in {read}."),
             Class::Denied => {
-                ("phantom", format!("{item} was reported as failed, but {read} returned it."))
+                format!("{item} was reported as failed, but {read} returned it.")
             }
-            Class::Unseen => ("own change", broken(" in the same session")),
+            Class::Unseen => broken(" in the same session"),
             Class::Misreported => {
                 let sku = self.sku(self.find(|it| self.is_added_by(it)));
                 let lines = proof.and_then(|read| read.shown.as_ref()).into_iter();
@@ -333,13 +344,12 @@ impl<'a> Addition<'a> {
                 let shown = quantities(lines.map(|line| line.quantity.to_string()));
                 let items = items.filter(|item| item.sku == sku);
                 let stored = quantities(items.map(|item| item.quantity.to_string()));
-                let text = format!(
+                format!(
                     "{read} misreported {item}: it showed {shown} of that product, which does not \
                      follow from the store's items ({stored}) and the session's changes."
-                );
-                ("wrong line", text)
+                )
             }
-            Class::StaleStrict | Class::Stale => ("stale read", broken("")),
+            Class::Resurrected | Class::StaleStrict | Class::Stale => broken(""),
         }
     }
 
@@ -360,8 +370,9 @@ impl<'a> Addition<'a> {
         reads.rev().take_while(|read| !self.is_shown(write, read)).last().unwrap_or(proof)
     }
 
-    /// Collects what happened between `write` and `miss`, a read that does not show it.
-    fn interval(&self, write: &Operation, miss: &Operation) -> Interval<'a> {
+    /// Collects what happened between `write` and `miss`, a read that does not show it. If the
+    /// last copy is known to have been dropped at `lost_ns`, no later fault can be the cause.
+    fn interval(&self, write: &Operation, miss: &Operation, lost_ns: Option<i64>) -> Interval<'a> {
         let Sources { faults, pattern, .. } = self.sources;
         let sightings = || self.reads_after(write).filter(|read| self.is_shown(write, read));
         let last_seen = sightings().rfind(|read| read.invoked.index < miss.invoked.index);
@@ -369,8 +380,8 @@ impl<'a> Addition<'a> {
         let is_typical = |fault: &Fault| pattern.kind.as_ref() == Some(&fault.kind);
         let is_cleared =
             |fault: &Fault| !is_typical(fault) && fault.to_ns.is_some_and(|to| to < last_seen_ns);
-        let mut faults: Vec<_> =
-            faults.between(write.completed.time_ns, miss.completed.time_ns).collect();
+        let until_ns = miss.completed.time_ns.min(lost_ns.unwrap_or(i64::MAX));
+        let mut faults: Vec<_> = faults.between(write.completed.time_ns, until_ns).collect();
         faults.sort_by_key(|fault| (is_cleared(fault), !is_typical(fault)));
 
         // Writes overlap all the time. It is evidence only if one appears in the other's place,
@@ -385,8 +396,12 @@ impl<'a> Addition<'a> {
         };
         let rival = self.operations.iter().copied().find(is_rival);
         let rival = rival.filter(|_| faults.is_empty() || pattern.is_concurrent);
-        let (during, later): (Vec<_>, Vec<_>) =
+        let (during, mut later): (Vec<_>, Vec<_>) =
             faults.into_iter().partition(|fault| fault.from_ns <= write.completed.time_ns);
+        // The rival has replaced the write, so the faults that followed found it lost already.
+        if let Some(rival) = rival {
+            later.retain(|fault| fault.from_ns <= rival.completed.time_ns);
+        }
         let suspects = later.iter().filter(|fault| !is_cleared(fault)).count();
         Interval { during, later, suspects, rival, disk_losses: Vec::new() }
     }
@@ -511,6 +526,19 @@ impl Step {
     }
 }
 
+/// Returns the name of a class of anomalies in reports.
+pub(super) fn class_name(class: Class) -> &'static str {
+    match class {
+        Class::Lost => "lost",
+        Class::Resurrected => "came back",
+        Class::Phantom | Class::Denied => "phantom",
+        Class::Duplicated => "duplicate",
+        Class::Unseen => "own change",
+        Class::Misreported => "wrong line",
+        Class::StaleStrict | Class::Stale => "stale read",
+    }
+}
+
 /// Returns one step for each time that a node stored the addition, and the faults that erased such
 /// a copy. A key trace does not record the loss of its node's disk.
 fn copies<'a>(trace: &[TraceStep], faults: &'a Faults) -> (Vec<Step>, Vec<&'a Fault>) {
@@ -604,9 +632,13 @@ fn read_kind(read: &Operation) -> &'static str {
     }
 }
 
-/// Returns ` via n2` if the operation can have used no other node. The history has only the first
-/// choice of a client that may fail over, and nothing if the client library chose.
+/// Returns ` via n2` if the operation can have used no other node. Unless the history says which
+/// node served it, it has only the first choice of a client that may fail over, and nothing if the
+/// client library chose.
 fn via(operation: &Operation) -> String {
+    if let Some(node) = &operation.served_by {
+        return format!(" (served by {node})");
+    }
     match &operation.node {
         Some(node) if operation.is_local || operation.kind == ClientKind::Pinned => {
             format!(" via {node}")

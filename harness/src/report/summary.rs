@@ -23,7 +23,7 @@ use super::{
     statistics::{self, Statistics},
     story::Story,
 };
-use crate::words::{counted, millis, percent, seconds, thousands, wrap};
+use crate::words::{counted, listed, millis, percent, seconds, thousands, wrap};
 
 /// The maximum number of lines of an explanation without `--verbose`.
 pub(super) const MAX_LINES: usize = 5;
@@ -31,6 +31,9 @@ pub(super) const MAX_LINES: usize = 5;
 const MAX_ROWS: usize = 4;
 /// The label of the fact that fsync was not tested, and the name of its skipped JUnit test case.
 pub(crate) const FSYNC: &str = "fsync";
+/// The labels of the facts that say what a campaign has left out.
+pub(super) const NOT_CHECKED: &str = "not checked";
+pub(super) const NOT_INJECTED: &str = "not injected";
 /// The width of the column of labels.
 const LABEL_WIDTH: usize = 14;
 /// The width at which explanations are wrapped, so that lines fit in 100 columns.
@@ -171,9 +174,19 @@ impl Summary {
         }
     }
 
-    /// Lists the faults, and says so if a live campaign neither checked a commit nor lost power.
+    /// Lists the faults, and the important ones that were not injected. It says so if a simulated
+    /// campaign had no audit, and if a live one neither checked a commit nor lost power.
     pub(super) fn note_faults(&mut self, counts: &BTreeMap<String, u64>, is_live: bool) {
         self.facts.push(("faults", list(counts)));
+        // That an anomaly needed no such fault is no limit of the result.
+        if self.verdict != Verdict::Invalid {
+            self.facts.extend(not_injected(counts));
+        }
+        if !is_live {
+            let text = "copies on W disks and fsync, because only real nodes have a disk audit";
+            self.facts.push((NOT_CHECKED, text.to_owned()));
+        }
+
         let has_checked = self.properties.iter().any(|it| it.claim == audit::FSYNC_CLAIM);
         if is_live && !has_checked && !counts.contains_key(Nemesis::POWER.name) {
             let text =
@@ -316,7 +329,7 @@ fn paragraph(label: &str, lines: &[String]) -> Vec<String> {
 
 fn story_lines(story: &Story) -> Vec<String> {
     let mut text = wrap(&story.text, TEXT_WIDTH);
-    text.extend(story.add_id.iter().map(|add_id| format!("add_id {add_id}")));
+    text.extend(story.add_id().map(|add_id| format!("add_id {add_id}")));
     for step in &story.steps {
         let time = if step.from_ns < 0 { String::new() } else { seconds(step.from_ns) };
         text.push(format!("{time:>9}  {:<11} {}", step.who, step.what));
@@ -339,6 +352,29 @@ fn subject(results: &Results<impl Check>, platform: PlatformKind) -> String {
     nodes.extend(results.target.as_ref().map(|name| format!(" of {name}")));
     let mutant = results.mutant.as_ref().map(|name| format!(", mutant {name}")).unwrap_or_default();
     format!("{workload} workload, {nodes}, {time_limit_s} s, seed {seed}{mutant}")
+}
+
+/// Names the faults that a reader may take for granted, but which no nemesis in `counts` causes.
+fn not_injected(counts: &BTreeMap<String, u64>) -> Option<Row> {
+    let has_run = |nemesis: &&Nemesis| counts.get(nemesis.name).is_some_and(|count| *count > 0);
+    // These include `membership`, and the others replace the node whose disk they destroy.
+    let disk_losses: Vec<_> = Nemesis::all().filter(|nemesis| nemesis.costs_disks).collect();
+    let kinds: [(_, &[&Nemesis]); 6] = [
+        ("disk loss", &disk_losses),
+        ("power loss", &[Nemesis::POWER]),
+        ("full disk", &[Nemesis::DISK_FULL]),
+        ("clock skew", &[Nemesis::CLOCK]),
+        ("packet loss", &[Nemesis::LOSS]),
+        ("membership change", &disk_losses),
+    ];
+    let missing = kinds.iter().filter(|(_, nemeses)| !nemeses.iter().any(has_run));
+    let missing: Vec<_> = missing.map(|(kind, _)| *kind).collect();
+    if missing.is_empty() {
+        return None;
+    }
+
+    let proviso = if has_run(&Nemesis::COMMAND) { ", unless by your own faults" } else { "" };
+    Some((NOT_INJECTED, format!("no {}{proviso}", listed(&missing, "or"))))
 }
 
 /// Suggests a quarter of the load, if the machine was too slow for availability to be judged.

@@ -6,12 +6,13 @@ use cartwheel_campaign::{
     cluster_api::Cluster,
     driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Phase, Run},
     history::Recorder,
-    progress::Progress,
+    progress::{Progress, say},
     workload::Workload,
 };
 
 use super::context::RunContext;
 use crate::{
+    log_times::Capture,
     stall,
     words::{counted, relative},
 };
@@ -21,7 +22,8 @@ const SHOW_EVERY: Duration = Duration::from_millis(200);
 /// The smallest step of the wall clock that is recorded.
 const MIN_CLOCK_STEP: Duration = Duration::from_secs(1);
 
-/// Drives the cluster, and shows the progress.
+/// Drives the cluster, shows the progress, and notes the times of the nodes' log lines. `epoch` is
+/// the Unix time at which the cluster's time was 0.
 pub(super) async fn drive(
     cluster: &dyn Cluster,
     plan: &CampaignPlan,
@@ -29,6 +31,10 @@ pub(super) async fn drive(
     context: &RunContext<'_>,
     epoch: Duration,
 ) -> Run {
+    let origin = humantime::format_rfc3339_millis(UNIX_EPOCH + epoch).to_string();
+    recorder.origin(&origin);
+    let capture = Capture::start(context.dir.join("nodes"), origin, cluster.now());
+
     let stop = &context.stop;
     let disk = context.nodes_disk();
     let mut progress = Progress::new(plan.time_limit);
@@ -66,6 +72,9 @@ pub(super) async fn drive(
     };
 
     progress.finish();
+    if let Err(error) = capture.finish() {
+        say(&format!("the report will lack log lines, whose times were not noted: {error}"));
+    }
     clock_step = clock_step.max(clocks.advance(Clocks::read()));
     if clock_step >= MIN_CLOCK_STEP {
         run.clock_step_s = Some(clock_step.as_secs_f64().round() as u64);

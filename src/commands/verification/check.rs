@@ -28,6 +28,7 @@ use crate::{
   cartwheel check history.jsonl --checker cas-register --verbose
   cartwheel check store/latest --write-edn history.edn
   cartwheel check history.edn --checker set-full --json
+  cartwheel check history.edn --checker cas-register --report report.html
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
@@ -53,6 +54,9 @@ pub(crate) struct Args {
     /// Also convert the history to a new EDN file, for Jepsen's tools
     #[arg(long, value_name = "FILE")]
     write_edn: Option<PathBuf>,
+    /// Also write an HTML report with a timeline to a new file
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
     /// Print the checker's whole result as JSON
     #[arg(long)]
     json: bool,
@@ -99,6 +103,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         File::create_new(path).map_err(refuse)
     };
     let edn = args.write_edn.as_ref().map(create).transpose()?;
+    let report = args.report.as_ref().map(create).transpose()?;
 
     let is_violated = Arc::new(AtomicBool::new(false));
     guard::run(&is_violated, None, || {
@@ -114,6 +119,12 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
             output::json(&checked.results)?;
         } else {
             checked.summary.print(args.verbose);
+        }
+        if let Some(mut file) = report {
+            let written = checked.page().and_then(|page| Ok(file.write_all(page.as_bytes())?));
+            written.map_err(|why| {
+                Failure::new(Exit::Unknown, format!("the report is incomplete: {why:#}"))
+            })?;
         }
         let incomplete = |why| Failure::new(Exit::Unknown, format!("the EDN is incomplete: {why}"));
         edn.map_or(Ok(()), |file| convert(&history, file)).map_err(incomplete)?;

@@ -136,6 +136,11 @@ impl Fault {
         Self { kind, nodes, from_ns, to_ns: None, begin: (f, value) }
     }
 
+    /// The value of the event that began it.
+    pub(crate) fn value(&self) -> &Value {
+        &self.begin.1
+    }
+
     /// Whether the fault can have destroyed data that a node stored at `stored_ns`.
     pub(crate) fn can_destroy(&self, stored_ns: i64) -> bool {
         match self.begin.0.as_str() {

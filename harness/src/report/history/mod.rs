@@ -12,7 +12,10 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_campaign::{driver::Setup, history::read_events};
+use cartwheel_campaign::{
+    driver::Setup,
+    history::{origin, read_events},
+};
 use cartwheel_checker::{
     Event, EventType, Process, ReadError, Value,
     cart::{CartValue, Item, Shown, WriteGaps},
@@ -31,6 +34,8 @@ use self::{
 #[derive(Debug, Default)]
 pub(crate) struct History {
     path: PathBuf,
+    /// The wall-clock time at which its time was 0, if it records that.
+    pub(super) origin: Option<String>,
     /// Successful reads, and those of them that were final.
     pub(super) reads: u64,
     pub(super) final_reads: u64,
@@ -78,7 +83,10 @@ pub(super) struct Operation {
     pub(super) outcome: EventType,
     /// The arguments, or the result of a successful read; `None` if it is no cart operation.
     value: Option<CartValue>,
+    /// The node that the client tried first.
     pub(super) node: Option<String>,
+    /// The node that served it, if the history says.
+    pub(super) served_by: Option<String>,
     pub(super) is_strict: bool,
     pub(super) is_final: bool,
     pub(super) is_local: bool,
@@ -118,6 +126,9 @@ impl History {
         let mut gaps = WriteGaps::default();
         let mut paused_ns = None;
         for event in events {
+            if let Some(origin) = origin(&event) {
+                history.origin = Some(origin.to_owned());
+            }
             if let Some(setup) = Setup::from_event(&event) {
                 history.availability.concurrency = setup.concurrency;
                 history.availability.timeout = setup.timeout_ms.map(Duration::from_millis);
@@ -156,9 +167,23 @@ impl History {
     /// come last. It ends where the file cannot be read, which the checker has already reported.
     pub(super) fn scan(&self, mut visit: impl FnMut(Operation)) {
         let mut open = Open::default();
-        let events = read_events(&self.path).into_iter().flatten().map_while(Result::ok);
-        events.filter_map(|event| open.observe(event)).for_each(&mut visit);
+        self.events().filter_map(|event| open.observe(event)).for_each(&mut visit);
         open.0.into_values().for_each(visit);
+    }
+
+    /// Streams the events again, as far as the file can be read.
+    pub(super) fn events(&self) -> impl Iterator<Item = Event> {
+        read_events(&self.path).into_iter().flatten().map_while(Result::ok)
+    }
+
+    /// Whether the operations have times.
+    pub(super) fn has_times(&self) -> bool {
+        self.began_ns.is_some_and(|time_ns| time_ns >= 0)
+    }
+
+    /// The directory in which a campaign keeps the logs of the history's nodes.
+    pub(super) fn logs_dir(&self) -> PathBuf {
+        self.path.with_file_name("nodes")
     }
 
     fn count(&mut self, operation: &Operation) {
@@ -241,6 +266,7 @@ impl Operation {
             outcome: EventType::Info,
             value: CartValue::from_event(&event).ok(),
             node: event.node,
+            served_by: None,
             is_strict: event.strict,
             is_final: event.final_read,
             is_local: event.local,
@@ -262,6 +288,7 @@ impl Operation {
         {
             self.value = Some(result);
         }
+        self.served_by = event.served_by().map(str::to_owned);
         self.shown = event.shown;
         self.node = event.node.or(self.node.take());
     }

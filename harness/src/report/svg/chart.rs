@@ -1,5 +1,8 @@
 //! The charts of a campaign, as SVG on one time axis: a lane of faults for each node, throughput
 //! and latency. Red is reserved for anomalies.
+//!
+//! A chart is laid out for a plot that is [`WIDTH`] pixels wide, and written in percentages of
+//! that, so that it fits any screen without scaling its text. Names stand to the left of the plot.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +19,7 @@ use crate::{
     words::{escape, thousands},
 };
 
-const WIDTH: f64 = 1_136.0;
-/// The left and right ends of the time axis.
-const LEFT: f64 = 68.0;
-const RIGHT: f64 = WIDTH - 16.0;
+const WIDTH: f64 = 1_000.0;
 /// The height of the throughput and latency charts.
 const HEIGHT: f64 = 112.0;
 /// The height of one row of faults. A lane has several if its faults or their labels overlap.
@@ -32,7 +32,7 @@ const MARK: f64 = 3.0;
 const MAX_LABELLED: usize = 24;
 
 /// The operations and anomalies of a campaign, by time.
-pub(crate) struct Timeline {
+pub(crate) struct Charts {
     /// The length of the time axis.
     seconds: f64,
     columns: Vec<Column>,
@@ -43,7 +43,7 @@ pub(crate) struct Timeline {
     pauses_ns: Vec<[i64; 2]>,
 }
 
-impl Timeline {
+impl Charts {
     /// Takes the operations without the final reads. An anomaly that is later than all of them is
     /// drawn at the end of the axis.
     pub(crate) fn new(
@@ -138,14 +138,15 @@ impl Timeline {
             let _ = write!(
                 bars,
                 r#"<g class="{}"><title>{}</title>
-<rect x="{left:.1}" y="{}" width="{:.1}" height="{}" rx="3"/>
-<text class="{class}" x="{:.1}" y="{}">{}</text></g>"#,
+<rect x="{}" y="{}" width="{}" height="{}" rx="3"/>
+<text class="wide {class}" x="{}" y="{}">{}</text></g>"#,
                 style(&interval.fault),
                 self.tooltip(interval),
+                percent(left),
                 y + 2.0,
-                right - left,
+                percent(right - left),
                 ROW - 4.0,
-                start + 4.0,
+                percent(start + 4.0),
                 y + 14.0,
                 escape(&label),
             );
@@ -172,9 +173,10 @@ impl Timeline {
             ends.insert(style, right);
             let _ = write!(
                 bars,
-                r#"<rect class="{style}{class}" x="{left:.1}" y="{y}" width="{:.1}"
+                r#"<rect class="{style}{class}" x="{}" y="{y}" width="{}"
  height="{height}"><title>{}</title></rect>"#,
-                right - left,
+                percent(left),
+                percent(right - left),
                 self.tooltip(interval),
             );
         }
@@ -217,10 +219,15 @@ impl Timeline {
             let label = if ms < 1_000.0 { format!("{ms} ms") } else { format!("{} s", ms / 1e3) };
             svg += &grid_line(y(ms), &label);
         }
-        let width = (RIGHT - LEFT) / self.columns.len() as f64;
+        let width = WIDTH / self.columns.len() as f64;
+        // The points of a line cannot be percentages.
+        let _ = write!(
+            svg,
+            r#"<svg viewBox="0 0 {WIDTH} {HEIGHT}" height="{HEIGHT}" preserveAspectRatio="none">"#
+        );
         for (class, share) in [("p99", 0.99), ("ok", 0.5)] {
             let point = |(at, ms): (usize, Option<f64>)| {
-                Some(format!("{:.1},{:.1} ", LEFT + (at as f64 + 0.5) * width, y(ms?)))
+                Some(format!("{:.1},{:.1} ", (at as f64 + 0.5) * width, y(ms?)))
             };
             let points: Vec<_> = of(share).enumerate().map(point).collect();
             // The line has a gap where no operation succeeded.
@@ -229,6 +236,7 @@ impl Timeline {
                 let _ = write!(svg, r#"<polyline class="{class}" points="{points}"/>"#);
             }
         }
+        svg += "</svg>";
         let mut keys = vec![("ok", "median"), ("p99", "99th percentile")];
         keys.extend(self.shading_keys());
         self.figure("Latency of successful operations", &keys, HEIGHT, &svg)
@@ -238,20 +246,22 @@ impl Timeline {
     fn figure(&self, title: &str, keys: &[(&str, &str)], height: f64, chart: &str) -> String {
         let step = round_step(self.seconds / 14.0);
         let mut axis = String::new();
-        for at in (0..).map(|n| f64::from(n) * step).take_while(|at| *at <= self.seconds) {
+        for tick in (0..).take_while(|tick| f64::from(*tick) * step <= self.seconds) {
+            let at = f64::from(tick) * step;
+            let class = if tick % 3 == 0 { "" } else { "wide" };
             let _ = write!(
                 axis,
-                r#"<line x1="{x:.1}" x2="{x:.1}" y2="{height}"/>
-<text x="{x:.1}" y="{}" text-anchor="middle">{at} s</text>"#,
+                r#"<line x1="{x}" x2="{x}" y2="{height}"/>
+<text class="{class}" x="{x}" y="{}" text-anchor="middle">{at} s</text>"#,
                 height + 14.0,
-                x = self.x(at),
+                x = percent(self.x(at)),
             );
         }
         format!(
             r#"<figure><figcaption><b>{title}</b>{}</figcaption>
-<svg viewBox="0 -6 {WIDTH} {}" role="img" aria-label="{title}">{axis}{chart}</svg></figure>"#,
+<svg class="plot" height="{}" role="img" aria-label="{title}">{axis}{chart}</svg></figure>"#,
             legend(keys),
-            height + 24.0,
+            height + 18.0,
         )
     }
 
@@ -261,10 +271,10 @@ impl Timeline {
         let slow = self.slow_commits_ns.iter().map(|period| ("slow", period));
         for (class, period) in slow.chain(self.pauses_ns.iter().map(|period| ("quiet", period))) {
             let [x, right] = period.map(|ns| self.x(ns as f64 / 1e9));
-            let width = right - x;
+            let [x, width] = [x, right - x].map(percent);
             let _ = write!(
                 svg,
-                r#"<rect class="{class} shade" x="{x:.1}" width="{width:.1}" height="{HEIGHT}"/>"#
+                r#"<rect class="{class} shade" x="{x}" width="{width}" height="{HEIGHT}"/>"#
             );
         }
         svg
@@ -287,29 +297,29 @@ impl Timeline {
         let slot = |time_ns: &i64| (self.x(*time_ns as f64 / 1e9) / MARK) as u32;
         let slots: BTreeSet<_> = self.anomalies_ns.iter().map(slot).collect();
         let mark = |slot| {
-            let x = f64::from(slot) * MARK;
+            let x = percent(f64::from(slot) * MARK);
             format!(r#"<rect class="{class}" x="{x}" y="{y}" width="{MARK}" height="{height}"/>"#)
         };
         slots.into_iter().map(mark).collect()
     }
 
     fn column(&self, at: usize, class: &str, y: f64, height: f64) -> String {
-        let width = (RIGHT - LEFT) / self.columns.len() as f64;
+        let width = WIDTH / self.columns.len() as f64;
         format!(
-            r#"<rect class="{class}" x="{:.1}" y="{y:.1}" width="{:.1}" height="{height:.1}"/>"#,
-            LEFT + at as f64 * width,
-            width - 1.0,
+            r#"<rect class="{class}" x="{}" y="{y:.1}" width="{}" height="{height:.1}"/>"#,
+            percent(at as f64 * width),
+            percent(width - 1.0),
         )
     }
 
     fn x(&self, seconds: f64) -> f64 {
-        LEFT + (seconds / self.seconds).min(1.0) * (RIGHT - LEFT)
+        (seconds / self.seconds).min(1.0) * WIDTH
     }
 
     /// The left and right ends of a fault's bar.
     fn span(&self, interval: &FaultInterval) -> (f64, f64) {
         let left = self.x(interval.from.as_secs_f64());
-        (left, interval.to.map_or(RIGHT, |to| self.x(to.as_secs_f64())).max(left + 3.0))
+        (left, interval.to.map_or(WIDTH, |to| self.x(to.as_secs_f64())).max(left + 3.0))
     }
 
     fn tooltip(&self, interval: &FaultInterval) -> String {
@@ -326,21 +336,23 @@ pub(crate) fn legend(keys: &[(&str, &str)]) -> String {
     keys.iter().map(key).collect()
 }
 
+/// Formats a horizontal position or length as a share of the plot's width.
+fn percent(pixels: f64) -> String {
+    format!("{:.2}%", 100.0 * pixels / WIDTH)
+}
+
 fn lane_frame(name: &str, top: f64, height: f64) -> String {
     format!(
-        r#"<rect class="lane" x="{LEFT}" y="{top}" width="{}" height="{height}"/>
-<text class="label" x="{}" y="{}" text-anchor="end">{name}</text>"#,
-        RIGHT - LEFT,
-        LEFT - 8.0,
+        r#"<rect class="lane" y="{top}" width="100%" height="{height}"/>
+<text class="label" x="-8" y="{}" text-anchor="end">{name}</text>"#,
         top + height / 2.0 + 4.0,
     )
 }
 
 fn grid_line(y: f64, label: &str) -> String {
     format!(
-        r#"<line x1="{LEFT}" x2="{RIGHT}" y1="{y:.1}" y2="{y:.1}"/>
-<text x="{}" y="{:.1}" text-anchor="end">{label}</text>"#,
-        LEFT - 8.0,
+        r#"<line x2="100%" y1="{y:.1}" y2="{y:.1}"/>
+<text x="-8" y="{:.1}" text-anchor="end">{label}</text>"#,
         y + 4.0,
     )
 }
@@ -379,7 +391,7 @@ fn bar_label(fault: &Fault) -> String {
 }
 
 /// A fault's CSS class.
-fn style(fault: &Fault) -> &'static str {
+pub(crate) fn style(fault: &Fault) -> &'static str {
     match fault.nemesis().name {
         _ if is_network(fault) => "network",
         name @ ("kill" | "pause") => name,
@@ -404,7 +416,7 @@ mod tests {
             to: Some(Duration::from_secs(second + 1)),
         };
         let faults: Vec<_> = (0..36_000).step_by(3).map(kill).collect();
-        let timeline = Timeline {
+        let charts = Charts {
             slow_commits_ns: None,
             pauses_ns: vec![],
             seconds: 36_000.0,
@@ -412,7 +424,7 @@ mod tests {
             anomalies_ns: vec![],
         };
         let mut svg = String::new();
-        let height = timeline.lane(&mut svg, "n1", 0.0, &faults.iter().collect::<Vec<_>>(), &[]);
+        let height = charts.lane(&mut svg, "n1", 0.0, &faults.iter().collect::<Vec<_>>(), &[]);
         assert_eq!(height, ROW);
         let bars = svg.matches(r#"<rect class="kill""#).count();
         assert!((300..=360).contains(&bars), "{bars} bars");
@@ -423,8 +435,8 @@ mod tests {
         let quiet =
             |value, second: i64| Event::nemesis("quiet", value).at(0, second * 1_000_000_000);
         let history = History::new([quiet("begins", 1), quiet("reached", 3)], &[]);
-        let timeline = Timeline { seconds: 4.0, ..Timeline::new(&history, vec![], None) };
-        assert!(timeline.shading().contains(r#""quiet shade" x="331.0" width="526.0""#));
-        assert!(timeline.shading_keys().any(|(_, text)| text == "clients paused"));
+        let charts = Charts { seconds: 4.0, ..Charts::new(&history, vec![], None) };
+        assert!(charts.shading().contains(r#""quiet shade" x="25.00%" width="50.00%""#));
+        assert!(charts.shading_keys().any(|(_, text)| text == "clients paused"));
     }
 }

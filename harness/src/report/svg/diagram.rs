@@ -1,4 +1,4 @@
-//! The diagram of one anomaly, as SVG: a row for each step, with a bar from its start to its end.
+//! The diagram of one anomaly: a row for each step, with a bar from its start to its end.
 //!
 //! The steps that matter take milliseconds and the final reads come a minute later, so the
 //! horizontal axis shows the order of events and is not to scale.
@@ -11,11 +11,8 @@ use crate::{
     words::{counted, escape, seconds},
 };
 
-const WIDTH: f64 = 1_100.0;
-/// The left and right ends of the bars. Labels follow the bars.
-const LEFT: f64 = 170.0;
-const RIGHT: f64 = 720.0;
-const ROW: f64 = 24.0;
+/// The width of the shortest bar, in percent of the axis.
+const MIN_BAR: f64 = 1.5;
 /// The number of steps after which only writes, faults and the proof are drawn.
 const MAX_STEPS: usize = 20;
 
@@ -33,26 +30,21 @@ pub(crate) fn render(all: &[Step]) -> String {
     times.dedup();
     let x = |time_ns| {
         let rank = times.partition_point(|other| *other < time_ns);
-        LEFT + (RIGHT - LEFT) * rank as f64 / (times.len().max(2) - 1) as f64
+        (100.0 - MIN_BAR) * rank as f64 / (times.len().max(2) - 1) as f64
     };
 
     let mut rows = String::new();
-    for (row, step) in steps.iter().enumerate() {
-        let top = row as f64 * ROW;
+    for step in &steps {
         let left = x(step.from_ns);
-        let right = step.to_ns.map_or(RIGHT, x).max(left + 4.0);
+        let right = step.to_ns.map_or(100.0, x).max(left + MIN_BAR);
         let _ = write!(
             rows,
-            r#"<g class="{class}"><line x2="{WIDTH}" y1="{top}" y2="{top}"/>
-<text x="62" y="{y}" text-anchor="end">{time}</text><text class="label" x="80" y="{y}">{who}</text>
-<rect x="{left:.1}" y="{bar}" width="{width:.1}" height="14" rx="3"/>
-<text class="label" x="{label:.1}" y="{y}">{what}</text></g>"#,
+            r#"<li class="{class}"><time>{time}</time><span>{who}</span>
+<svg height="14"><rect x="{left:.1}%" width="{width:.1}%" height="14" rx="3"/></svg>
+<span>{what}</span></li>"#,
             class = style(step.role).0,
-            y = top + 16.0,
-            bar = top + 5.0,
             width = right - left,
-            label = right + 8.0,
-            time = seconds(step.from_ns),
+            time = if step.from_ns < 0 { String::new() } else { seconds(step.from_ns) },
             who = escape(&step.who),
             what = escape(&step.what),
         );
@@ -66,9 +58,8 @@ pub(crate) fn render(all: &[Step]) -> String {
     };
     format!(
         r#"<figure><figcaption><span>In order, not to scale{omitted}</span>{}</figcaption>
-<svg viewBox="0 0 {WIDTH} {}" role="img" aria-label="Steps of the anomaly">{rows}</svg></figure>"#,
+<ol class="steps">{rows}</ol></figure>"#,
         legend(&roles.map(style).collect::<Vec<_>>()),
-        steps.len() as f64 * ROW,
     )
 }
 

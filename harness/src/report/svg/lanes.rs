@@ -1,7 +1,8 @@
 //! The picture of a violation of linearizability, as SVG: a lane for each client, and a bar for
 //! each operation from its invocation to its completion.
 //!
-//! Only the order of events decides linearizability, so the horizontal axis is not to scale.
+//! Only the order of events decides linearizability, so the horizontal axis is not to scale. On a
+//! narrow screen the lanes scroll, and their names stay.
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
@@ -11,9 +12,11 @@ use super::chart::legend;
 use crate::words::{escape, seconds};
 
 /// The width of the picture, unless its labels need more.
-const MIN_WIDTH: f64 = 1_100.0;
-/// The space for the names of the lanes, and after the last event.
-const LEFT: f64 = 80.0;
+const MIN_WIDTH: f64 = 270.0;
+/// The width of the names of the lanes.
+const NAMES: f64 = 70.0;
+/// The space before the first event, and after the last.
+const LEFT: f64 = 2.0;
 const RIGHT: f64 = 30.0;
 /// The space above the lanes, and the height of one.
 const TOP: f64 = 22.0;
@@ -61,16 +64,12 @@ pub(crate) fn render(bars: &[Bar], verdict: &str) -> String {
     let lanes: BTreeSet<_> = bars.iter().map(lane_of).collect();
     let height = TOP + lanes.len() as f64 * LANE;
 
+    let mut names = String::new();
     let mut svg = String::new();
     for (row, lane) in lanes.iter().enumerate() {
         let top = TOP + row as f64 * LANE;
-        let _ = write!(
-            svg,
-            r#"<line x2="{width:.0}" y1="{top}" y2="{top}"/>
-<text class="label" y="{}">client {}</text>"#,
-            top + 20.0,
-            lane.0,
-        );
+        let _ = write!(names, r#"<text class="label" y="{}">client {}</text>"#, top + 20.0, lane.0);
+        let _ = write!(svg, r#"<line x2="{width:.0}" y1="{top}" y2="{top}"/>"#);
         for bar in bars.iter().filter(|bar| lane_of(bar) == *lane) {
             let left = x(Some(bar.from));
             let right = x(bar.to);
@@ -107,8 +106,9 @@ pub(crate) fn render(bars: &[Bar], verdict: &str) -> String {
     format!(
         r#"<figure class="lanes"><figcaption><span>Selected operations on this key, in order, not to
 scale</span>{}</figcaption>
-<svg viewBox="0 0 {width:.0} {height}" role="img" aria-label="Operations by client">{svg}</svg>
-</figure>"#,
+<svg width="{NAMES}" height="{height}">{names}</svg><div class="scroll">
+<svg width="{width:.0}" height="{height}" role="img" aria-label="Operations by client">{svg}</svg>
+</div></figure>"#,
         legend(&kinds.into_iter().map(style).collect::<Vec<_>>()),
     )
 }

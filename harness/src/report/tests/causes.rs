@@ -149,6 +149,60 @@ fn a_loss_names_the_disk_loss_after_the_first_miss_which_ends_the_copy() {
 }
 
 #[test]
+fn fault_after_the_last_copy_was_dropped_is_not_named() {
+    let mut script = Script::default();
+    script.add(1_000, "n1", "c", "milk");
+    script.fault([2_000, 2_500], ["pause", "resume"], r#""n3""#);
+    script.fault([4_357, 5_000], KILL, r#""n2""#);
+    script.read(9_000, "c", &[], Event::with_final);
+    let events = script.events();
+    let mut results = results(&events, &[]);
+    let dropped = TraceStep {
+        time_ns: 3_963_000_000,
+        node: "n1".to_owned(),
+        stored: false,
+        copies: 0,
+        cause: "Put from n2".to_owned(),
+        input: String::new(),
+    };
+    results.traces.insert("milk".to_owned(), vec![dropped]);
+
+    let (summary, _) = report(&events, &results, PlatformKind::Proxy);
+    let (text, steps) = example(&summary);
+    assert!(text.contains("after the pause of n3") && !text.contains("kill"), "{text}");
+    assert!(!steps.concat().contains("kill"), "{steps:?}");
+}
+
+#[test]
+fn fault_after_a_concurrent_write_replaced_the_item_is_not_named() {
+    let mut script = Script::default();
+    script.load(|_, _| false);
+    for ms in (1_000..20_000).step_by(1_000) {
+        let [cart, lost, kept] = ["c", "lost", "kept"].map(|name| format!("{name}{ms}"));
+        script.add(ms, "n1", &cart, &lost);
+        script.add(ms + 5, "n2", &cart, &kept);
+        script.read(30_000, &cart, &[&kept], Event::with_final);
+    }
+    script.fault([25_000, 26_000], POWER, r#"["n2"]"#);
+    for story in script.check().diagnosis.stories {
+        assert!(story.text.contains("concurrently") && !story.text.contains("power"), "{story:?}");
+    }
+}
+
+#[test]
+fn serving_node_replaces_the_first_choice() {
+    let mut script = Script::default();
+    script.load(|ms, _| ms < 4_000);
+    for (ms, event) in script.0.iter_mut().filter(|(_, event)| event.event_type == EventType::Ok) {
+        *event = event.clone().with_served_by(if *ms < 4_000 { "n1" } else { "n2" });
+    }
+    let summary = script.check();
+    assert!(example(&summary).0.contains("acknowledged (served by n1)"));
+    let pattern = summary.diagnosis.pattern.expect("a pattern");
+    assert!(pattern.starts_with("all 40 lost additions were acknowledged with n1 as the serving"));
+}
+
+#[test]
 fn a_concurrent_write_is_named_only_if_it_took_the_place_of_the_lost_one() {
     let is_named = |first_read: &[&str], is_killed| {
         let mut script = Script::default();

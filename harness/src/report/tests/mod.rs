@@ -1,4 +1,5 @@
 use std::{
+    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -71,7 +72,7 @@ fn results_with<C: Check>(check: C, record: Record) -> Results<C> {
     Results::new(&Scenario::draw(1).plan(), run, Judged::new(check, record), command)
 }
 
-fn write_history(events: &[Event]) -> tempfile::NamedTempFile {
+pub(super) fn write_history(events: &[Event]) -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::with_suffix(".jsonl").expect("a file");
     let mut writer = HistoryWriter::create(file.path()).expect("a file");
     events.iter().for_each(|event| writer.append(event).expect("an event is written"));
@@ -85,14 +86,18 @@ fn report(
     results: &Results<impl Explained>,
     platform: PlatformKind,
 ) -> (Summary, String) {
-    let file = write_history(events);
-    let history = History::read(file.path(), results.judged.check.lost()).expect("a history");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("history.jsonl");
+    fs::copy(write_history(events), &path).expect("a history");
+    fs::create_dir(dir.path().join("nodes")).expect("a directory");
+    fs::write(dir.path().join("nodes/n1.log"), "").expect("a log");
+    let history = History::read(&path, results.judged.check.lost()).expect("a history");
     let fault = Kill { node: NodeNumber(1) }.into();
     let faults = [FaultInterval { fault, from: Duration::from_millis(500), to: None }];
     let campaign = Finished { results, platform, faults: &faults, history: &history };
     let statistics = Statistics::new(&results.judged.check, &history);
     let summary = Summary::of_campaign(&campaign, &statistics, Path::new("report.html"));
-    let page = page::render(&campaign, &summary, &[], &["n1.log".to_owned()]);
+    let page = page::of_campaign(&campaign, &summary, &[]).expect("a page");
     (summary, page)
 }
 
@@ -107,6 +112,8 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
+        "  not injected  no disk loss, power loss, full disk, clock skew, packet loss or \
+         membership change",
         "  fsync         not tested: no commit could be checked, and the nemesis `power` did not \
          run",
         "  availability  writable 100% of the time at any latency, longest gap 2,000 ms",
@@ -410,14 +417,18 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
         histories("jepsen", "edn").into_iter().map(move |path| (checker.clone(), path))
     });
     for (checker, path) in carts.chain(sets) {
-        let summary =
-            check_file(&path, Some(checker.clone()), &[], |_| {}).expect("results").summary;
+        let checked = check_file(&path, Some(checker.clone()), &[], |_| {}).expect("results");
+        let page = checked.page().expect("a page");
+        let summary = checked.summary;
         let lines = summary.lines(false, false);
         let has = |status| summary.properties.iter().any(|property| property.status == status);
         let is_invalid = summary.verdict == Verdict::Invalid;
         assert_eq!(has(Status::Violated), is_invalid, "{lines:#?}");
         assert!(summary.verdict != Verdict::Unknown || !has(Status::Holds), "{lines:#?}");
         assert!(lines.len() <= 24, "{lines:#?}");
+        let links = page.matches("<li><a href=\"#anomaly-").count();
+        assert_eq!(links, summary.diagnosis.findings.len(), "an anomaly has no place: {lines:#?}");
+        assert_eq!(links > 0, is_invalid, "{lines:#?}");
         if checker == Checker::Cart {
             assert_eq!(!summary.diagnosis.stories.is_empty(), is_invalid, "{lines:#?}");
         }
@@ -614,6 +625,20 @@ fn every_report_says_that_fsync_was_not_tested() {
     {
         assert!(text.contains("fsync") && text.contains("not tested: no commit"), "{text}");
     }
+}
+
+#[test]
+fn report_says_what_was_not_injected_or_checked() {
+    let facts = |nemesis: &str, is_live| {
+        let mut summary = Summary::new(Verdict::Valid, String::new(), None);
+        summary.note_faults(&[(nemesis.to_owned(), 1)].into(), is_live);
+        summary.lines(false, false).join("\n")
+    };
+    assert!(facts("kill", true).contains("no disk loss, power loss,"));
+    assert!(facts("wipe", true).contains("no power loss, full disk, clock skew or packet loss"));
+    assert!(facts("command", true).contains("membership change, unless by your own faults"));
+    assert!(facts("kill", false).contains("not checked   copies on W disks and fsync"));
+    assert!(!facts("kill", true).contains("not checked"));
 }
 
 #[test]

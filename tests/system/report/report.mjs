@@ -1,0 +1,148 @@
+// The HTML reports of failed campaigns, and of a history that was checked alone, in a browser.
+// Arguments: the browser and the binary. It writes into the working directory.
+import assert from "node:assert";
+import { spawnSync } from "node:child_process";
+import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { pathToFileURL } from "node:url";
+import { chromium } from "playwright-core";
+
+const [executablePath, binary] = process.argv.slice(2);
+const HOSTILE = "</script><img src=x onerror=alert(1)><!--";
+
+const browser = await chromium.launch({ executablePath });
+const page = await browser.newPage({ viewport: { width: 390, height: 800 }, offline: true });
+/** @type {Error[]} */
+const errors = [];
+page.on("pageerror", error => errors.push(error));
+
+const events = () => page.locator("#events").innerText();
+const laneNames = () => page.locator("#lanes .name > title").allTextContents();
+const press = (/** @type {string} */ name) => page.getByRole("button", { name }).click();
+
+/** Runs the binary, which must find an anomaly. */
+function runInvalid(/** @type {string} */ command) {
+  const { status, stdout, stderr } = spawnSync(binary, command.split(" "), { encoding: "utf8" });
+  assert.equal(status, 1, stdout + stderr);
+}
+
+/** Opens the report of a simulated campaign without the files beside it. Returns its results. */
+async function openCampaign(/** @type {string} */ flags) {
+  runInvalid(`campaign --on simulator --seed 7 --rate 400 ${flags}`);
+  copyFileSync("store/latest/report.html", "campaign.html");
+  await page.goto(pathToFileURL("campaign.html").href);
+  return JSON.parse(readFileSync("store/latest/results.json", "utf8"));
+}
+
+/** Asserts that no check or name is off the screen, and that no text of a chart is scaled down. */
+async function assertFitsAPhone() {
+  await page.locator("details").evaluateAll(all => all.forEach(it => it.setAttribute("open", "")));
+  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  const selector = ".properties li, .plot .label:not(.wide), .lanes > svg text, #lanes .name";
+  const misfits = await page.locator(selector).evaluateAll(all => all.filter(element => {
+    const { left, right, height } = element.getBoundingClientRect();
+    return left < 0 || right > innerWidth || height < 10;
+  }).map(element => element.textContent));
+  assert.deepEqual(misfits, []);
+}
+
+async function everyLostItemIsListedAndLinksToItsPlace() {
+  const flags = "--workload lww-cart --nemesis partition --fault-every 1s --time-limit 4s";
+  const results = await openCampaign(flags);
+  await assertFitsAPhone();
+  assert.match(await page.locator("#faults").innerText(), /\d s to .* links: n\d[↔→]n\d/);
+  assert.match(await page.locator(".reasons").innerText(), /not checked\s+copies on W disks/);
+  const lost = page.locator("#anomalies li", { hasText: /^lost in/ });
+  assert.deepEqual(await lost.locator("code").allInnerTexts(), results.lost);
+
+  const link = lost.last().getByRole("link");
+  const cart = (await link.innerText()).replace("lost in ", "");
+  for (let round = 0; round < 2; round++) {
+    await link.click();
+    await page.locator("#selected", { hasText: `lost in ${cart}:` }).waitFor();
+    assert.equal(await page.locator("#key :checked").innerText(), `${cart} (anomaly)`);
+    const [write, read] = await page.locator("#events .anomaly").allInnerTexts();
+    assert.match(write, /add \d+ × .*: ok/);
+    assert.match(read, /without the item/);
+    await page.locator("#key").selectOption({ index: 1 });
+  }
+}
+
+async function registerShowsTheLongestLegalOrder() {
+  const flags = "--workload cas-sloppy --nemesis none --carts 1 --time-limit 2s";
+  const [violation] = (await openCampaign(flags)).violations;
+  await assertFitsAPhone();
+  const rows = await page.locator("#order-list li").allInnerTexts();
+  assert(rows.length > 2, `${rows}`);
+  assert.equal(rows.at(-2), "This cannot follow:");
+  assert(rows.at(-1)?.includes(violation.operation.request), rows.at(-1));
+  assert(await page.locator("#lanes circle").count() > 0);
+}
+
+/** Writes a history in which n1 acknowledges an addition while it is cut off, and n2's log. */
+function writeFailover() {
+  const origin = "2020-02-02T02:02:02.000Z";
+  const add = [HOSTILE, { add_id: "a", sku: HOSTILE, quantity: 1 }];
+  const cut = ["isolate", { n1: ["n2", "n3"], n2: ["n1"] }];
+  const history = [
+    { time: 0, process: "harness", type: "info", f: "origin", value: origin },
+    { time: 1e9, process: "nemesis", type: "info", f: "start-partition", value: cut },
+    { time: 2e9, process: 0, type: "invoke", f: "add", value: add, node: "n3" },
+    { time: 2.1e9, process: 0, type: "ok", f: "add", value: add, "served-by": "n1" },
+    { time: 4e9, process: "nemesis", type: "info", f: "stop-partition", value: cut },
+    { time: 9e9, process: 1, type: "invoke", f: "read", value: [HOSTILE, null], "final?": true },
+    { time: 9.1e9, process: 1, type: "ok", f: "read", value: [HOSTILE, []], "final?": true },
+  ];
+  const log = `+switch-master ${HOSTILE}\n`;
+  mkdirSync("nodes");
+  writeFileSync("history.jsonl", history.map(event => JSON.stringify(event)).join("\n"));
+  writeFileSync("nodes/n2.log", log);
+  writeFileSync("nodes/log-times.tsv", `${origin}\n3000000000\t${log.length}\tn2.log\n`);
+}
+
+async function timelineHasOneAxisWithZoomAndFilters() {
+  writeFailover();
+  runInvalid("check . --report check.html");
+  await page.goto(pathToFileURL("check.html").href);
+  await assertFitsAPhone();
+  assert.equal(await page.locator("img").count(), 0, "foreign text has become markup");
+  assert.match(await page.locator(".facts").innerText(), /0 s is 2020-02-02T02:02:02/);
+  assert.deepEqual(await laneNames(), ["client 0", "client 1", "n1", "n2", "n3", "n1↔n2", "n1↔n3"]);
+  assert.match(await events(), /n3→n1[^]*served by n1[^]*3.000 s\s+n2.log[^]*without the item/);
+  assert((await events()).includes(`+switch-master ${HOSTILE}`));
+
+  await page.locator("#node").selectOption("n2");
+  assert.deepEqual(await laneNames(), ["n2", "n1↔n2"]);
+  await page.locator("#node").selectOption("");
+  await page.locator("#client").selectOption("1");
+  assert.doesNotMatch(await events(), /client 0/);
+  await page.locator("#client").selectOption("");
+
+  await page.locator("#lanes").scrollIntoViewIfNeeded();
+  const tick = await page.locator("#lanes .log").boundingBox();
+  assert(tick);
+  await page.mouse.move(tick.x - 10, tick.y);
+  await page.mouse.down();
+  await page.mouse.move(tick.x + 10, tick.y);
+  await page.mouse.up();
+  assert.deepEqual(await page.locator("#events b").allInnerTexts(), ["nemesis", "n2.log"]);
+  await press("Zoom out");
+  await press("Zoom out");
+  assert.match(await events(), /client 0/);
+  await press("Whole run");
+  await page.locator("#lanes .log").click();
+  assert.match(await page.locator("#events .clicked").innerText(), /switch-master/);
+}
+
+try {
+  for (const test of [
+    everyLostItemIsListedAndLinksToItsPlace,
+    registerShowsTheLongestLegalOrder,
+    timelineHasOneAxisWithZoomAndFilters,
+  ]) {
+    await test();
+    assert.deepEqual(errors, []);
+    console.log(`the report: ${test.name}`);
+  }
+} finally {
+  await browser.close();
+}
