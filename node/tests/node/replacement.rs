@@ -11,7 +11,7 @@ use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
     changes::{change, client, converge, id, is_member, within},
-    cluster::{Cluster, TIMEOUT, add, put},
+    cluster::{Cluster, TIMEOUT, add, put, reserve},
     identity::begin,
 };
 
@@ -115,8 +115,9 @@ async fn seed_that_missed_a_join_is_no_proof_of_a_removal() {
     }
     cluster.restart(2).await.expect("it starts with the layout before the join");
 
-    let second_seed = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let seeds = [cluster.configs[2].listen, second_seed.local_addr().expect("an address")];
+    let (second_address, _reserved) = reserve();
+    let second_seed = TcpListener::bind(second_address).await.expect("a port");
+    let seeds = [cluster.configs[2].listen, second_address];
     allow_joining(&mut cluster, joiner);
     cluster.configs[joiner].seed = seeds.map(|seed| seed.to_string()).into();
     let data = cluster.configs[joiner].data.clone();
@@ -150,8 +151,9 @@ async fn stale_namesake_does_not_stand_in_for_a_store_without_identity() {
     }
     cluster.restart(4).await.expect("it starts with the layout before the replacement");
 
-    let second_seed = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let seeds = [cluster.configs[4].listen, second_seed.local_addr().expect("an address")];
+    let (second_address, _reserved) = reserve();
+    let second_seed = TcpListener::bind(second_address).await.expect("a port");
+    let seeds = [cluster.configs[4].listen, second_address];
     let config = &mut cluster.configs[namesake];
     config.name = Some("n3".to_owned());
     config.seed = seeds.map(|seed| seed.to_string()).into();
