@@ -100,7 +100,10 @@ pub(super) fn check_one_cluster<'a>(
         return Ok(());
     }
     let parts = clusters.iter().map(|(cluster, address)| format!("{address} to {cluster}"));
-    Err(format!("its seeds belong to different clusters: {}", Vec::from_iter(parts).join(", ")))
+    Err(format!(
+        "its seeds belong to different clusters: {}; restart it with seeds of its own cluster only",
+        Vec::from_iter(parts).join(", ")
+    ))
 }
 
 #[cfg(test)]

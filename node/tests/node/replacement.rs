@@ -174,6 +174,30 @@ async fn stale_namesake_does_not_stand_in_for_a_store_without_identity() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seeds_in_two_clusters_block_a_replacement_even_after_one_has_stopped() {
+    let mut own = with_last_node_down(3).await;
+    let foreign = with_last_node_down(3).await;
+    // Without a majority, the store's own cluster decides nothing.
+    own.kill(1).await;
+    let (third_address, _reserved) = reserve();
+    let third_seed = TcpListener::bind(third_address).await.expect("a port");
+    allow_joining(&mut own, 2);
+    let seeds = [foreign.configs[0].listen, third_address];
+    own.configs[2].seed.extend(seeds.map(|seed| seed.to_string()));
+    let identity = own.configs[2].data.join("node.toml");
+    fs::write(&identity, "garbled").expect("a file");
+
+    let start = begin(&own.configs[2]);
+    await_poll(&third_seed).await;
+    own.kill(0).await;
+    for _ in 0..5 {
+        await_poll(&third_seed).await;
+        assert_eq!(fs::read_to_string(&identity).expect("the store is in place"), "garbled");
+    }
+    start.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_node_with_an_unusable_store_joins_as_a_new_node() {
     let mut cluster = with_last_node_down(4).await;
     let data = cluster.configs[3].data.clone();
