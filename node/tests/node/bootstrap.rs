@@ -1,7 +1,10 @@
 //! Bootstrap: identically configured nodes wait until an operator initializes one of them, and a
 //! node that lost its disk rejoins its old cluster (rule I4).
 
-use std::{net::SocketAddr, ops::Range};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    ops::Range,
+};
 
 use cartwheel_client::{
     BootstrapError, BootstrapOptions, Bootstrapped, Client, ConnectionError, NodeId,
@@ -331,10 +334,11 @@ async fn seeds_follow_a_bootstrap_by_a_node_that_is_no_seed() {
 }
 
 /// Like a headless Service, each node's seed leads to that node first. Like a dual-stack name, it
-/// also has an address at which nobody listens.
+/// also has an IPv6 address at which nobody listens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_behind_one_seed_name_bootstrap_and_reconnect_at_new_addresses() {
     let (unused, _reserved) = reserve();
+    let unused = as_ipv6(unused);
     let share_a_name = |template: &mut Template, domain: &str| {
         let all: Vec<SocketAddr> = template.configs.iter().map(|config| config.listen).collect();
         for (number, config) in template.configs.iter_mut().enumerate() {
@@ -364,6 +368,34 @@ async fn nodes_behind_one_seed_name_bootstrap_and_reconnect_at_new_addresses() {
         nodes.iter().all(|node| node.status().connected.len() == 2).then_some(())
     })
     .await;
+}
+
+/// Returns the IPv6 form of an IPv4 loopback address.
+fn as_ipv6(loopback: SocketAddr) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST.to_ipv6_mapped(), loopback.port()).into()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn address_of_a_shared_name_that_is_down_or_fails_the_handshake_blocks_a_bootstrap() {
+    let (down, _reserved) = reserve();
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let mut broken = listener.local_addr().expect("an address");
+    // Only a host with IPv6 can show that such an address counts in an otherwise unused family.
+    if TcpStream::connect(as_ipv6(broken)).await.is_ok() {
+        broken = as_ipv6(broken);
+    }
+    let closing = tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+
+    for (host, other) in [("down.test", down), ("broken.test", broken)] {
+        let mut template = Template::new(1, 0);
+        names::define(host, vec![template.configs[0].listen, other]);
+        template.configs[0].seed = vec![format!("{host}:7400")];
+        let starting = template.start(0);
+        template.waits(0, &format!("seed {other} is unreachable")).await;
+        template.refuses(0, 1, "--despite-silence").await;
+        starting.abort();
+    }
+    closing.abort();
 }
 
 /// Starts a cluster whose member n1 is dead. Returns its n2, which keeps dialling n1's address.

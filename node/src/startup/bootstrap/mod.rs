@@ -270,11 +270,11 @@ impl ClusterWait<'_> {
                     ProbeResult::Waiting(node)
                 }
             }
-            Err(refused @ ConnectionError::Handshake(HandshakeError::Refused(_))) => {
-                ProbeResult::Refused(refused.to_string())
-            }
             Err(ConnectionError::Unreachable { why, .. }) => ProbeResult::Silent(why.to_string()),
-            Err(other) => ProbeResult::Silent(other.to_string()),
+            Err(error @ ConnectionError::Unresolved { .. }) => {
+                ProbeResult::Silent(error.to_string())
+            }
+            Err(other) => ProbeResult::Refused(other.to_string()),
         };
         (target, result)
     }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    net::SocketAddr,
 };
 
 use cartwheel_protocol::{id::ClusterId, ring::Member};
@@ -20,9 +21,10 @@ pub(super) enum ProbeResult {
     Waiting(Box<WaitingNode>),
     /// The address is the probing node's own, as happens when all nodes share one seed list.
     Itself,
-    /// A node refused the probe for the given reason, so it may have a cluster.
+    /// The address accepted the connection, but the handshake was refused, failed or timed out for
+    /// the given reason. A node may be there, and may have a cluster.
     Refused(String),
-    /// No node responded, and the probe failed with the given error.
+    /// The name did not resolve or no connection was established, with the given error.
     Silent(String),
 }
 
@@ -58,6 +60,13 @@ pub(super) struct Target {
     pub(super) source: Source,
 }
 
+impl Target {
+    /// Returns whether the address is a literal IPv6 address.
+    fn is_ipv6(&self) -> bool {
+        matches!(self.address.parse(), Ok(SocketAddr::V6(_)))
+    }
+}
+
 /// How a node learned of an address.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Source {
@@ -85,8 +94,9 @@ impl fmt::Display for Target {
 pub(super) struct Probes(pub(super) Vec<(Target, ProbeResult)>);
 
 impl Probes {
-    /// Combines the results from all addresses of `seed`, which is silent only if they all are. A
-    /// dual-stack name also has addresses at which its node does not listen.
+    /// Combines the results from all addresses of `seed`. Each counts as a seed, except for an
+    /// address family that is entirely silent while the other is not: the nodes behind a dual-stack
+    /// name may listen on only one.
     pub(super) fn of_seed(seed: &str, mut probed: Vec<(Target, ProbeResult)>) -> Self {
         let is_silent = |result: &ProbeResult| matches!(result, ProbeResult::Silent(_));
         if probed.iter().all(|(_, result)| is_silent(result)) {
@@ -95,7 +105,10 @@ impl Probes {
             let target = Target { address: seed.to_owned(), source: Source::Seed };
             return Self(Vec::from_iter(first.map(|(_, result)| (target, result))));
         }
-        probed.retain(|(_, result)| !is_silent(result));
+
+        let reached = probed.iter().filter(|(_, result)| !is_silent(result));
+        let families: BTreeSet<bool> = reached.map(|(target, _)| target.is_ipv6()).collect();
+        probed.retain(|(target, _)| families.contains(&target.is_ipv6()));
         probed.sort_by(|(one, _), (other, _)| one.cmp(other));
         Self(probed)
     }
@@ -393,19 +406,46 @@ mod tests {
         }
     }
 
-    #[test]
-    fn seed_is_silent_only_if_all_its_addresses_are() {
-        let of_seed = |results: &[ProbeResult]| Probes::of_seed("all:7400", probes(results).0);
-        for responding in [ProbeResult::Itself, waiting()] {
-            assert_eq!(of_seed(&[silent(), responding]).bootstrap_objection(false), None);
+    /// Returns the probes of a seed whose IPv4 and IPv6 addresses have these results.
+    fn of_name(ipv4: &[ProbeResult], ipv6: &[ProbeResult]) -> Probes {
+        let mut probed = Vec::new();
+        for (host, results) in [("127.0.0.1", ipv4), ("[::1]", ipv6)] {
+            for (number, result) in results.iter().enumerate() {
+                let address = format!("{host}:{}", 7400 + number);
+                probed.push((Target { address, source: Source::Seed }, result.clone()));
+            }
         }
-        let silence = of_seed(&[silent(), silent()]).bootstrap_objection(false);
+        Probes::of_seed("all:7400", probed)
+    }
+
+    #[test]
+    fn silent_address_blocks_a_bootstrap_unless_its_family_is_unused() {
+        for responding in [ProbeResult::Itself, waiting()] {
+            let both = [responding, silent()];
+            let (up, down) = both.split_at(1);
+            assert_eq!(of_name(up, down).bootstrap_objection(false), None);
+            assert_eq!(of_name(down, up).bootstrap_objection(false), None);
+            let silence = of_name(&both, down).bootstrap_objection(false);
+            assert!(silence.expect("a node is down").starts_with("seed 127.0.0.1:7401 is unreach"));
+            assert_eq!(of_name(&both, down).bootstrap_objection(true), None);
+        }
+        let silence = of_name(&[silent()], &[silent()]).bootstrap_objection(false);
         assert!(silence.expect("all are silent").starts_with("seed all:7400 is unreachable"));
 
         let starting = ProbeResult::Refused("it is still starting".to_owned());
         for objecting in [starting, member_of(C1), bootstrapping()] {
-            assert!(of_seed(&[waiting(), objecting]).bootstrap_objection(false).is_some());
+            assert!(of_name(&[waiting()], &[objecting]).bootstrap_objection(false).is_some());
         }
+    }
+
+    #[test]
+    fn silent_peer_behind_a_shared_name_is_another_seed() {
+        let joined = |mut probes: Probes| {
+            probes.0.extend(called(&[], &[(C1, Listing::Name)]).0);
+            probes.cluster(&me()).map(|(cluster, _)| cluster)
+        };
+        assert_eq!(joined(of_name(&[ProbeResult::Itself, silent()], &[])), None);
+        assert_eq!(joined(of_name(&[ProbeResult::Itself], &[silent()])), Some(C1));
     }
 
     #[test]
