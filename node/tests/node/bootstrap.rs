@@ -12,7 +12,7 @@ use cartwheel_client::{
     handshake::{HandshakeError, HelloResponse, Kind, greet, read_hello, respond},
     ports::Reservation,
 };
-use cartwheel_node::{Node, NodeConfig, NodeError, Options, store_id};
+use cartwheel_node::{Node, NodeConfig, NodeError, Options, format_store, store_id};
 use cartwheel_rpc::names;
 use futures::future::join_all;
 use tokio::{
@@ -368,6 +368,25 @@ async fn nodes_behind_one_seed_name_bootstrap_and_reconnect_at_new_addresses() {
         nodes.iter().all(|node| node.status().connected.len() == 2).then_some(())
     })
     .await;
+}
+
+/// The data directory is as a crash leaves it between a replacement and the successor's binding.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_successor_neither_joins_nor_bootstraps_another_cluster() {
+    let foreign = Template::new(1, 0);
+    let starting = foreign.start(0);
+    foreign.bootstrap(0, 1).await.expect("it waits");
+    let _foreign_node = started(starting).await;
+
+    let mut template = Template::new(1, 0);
+    template.configs[0].seed = vec![foreign.address(0)];
+    let data = &template.configs[0].data;
+    let id = format_store(data, "n1").expect("a store").id;
+    std::fs::write(data.join("successor-cluster"), format!("{id} c1\n")).expect("a file");
+    let starting = template.start(0);
+    template.waits(0, "joins only cluster 00000000000000c1").await;
+    template.refuses(0, 1, "joins only cluster 00000000000000c1").await;
+    starting.abort();
 }
 
 /// Returns the IPv6 form of an IPv4 loopback address.

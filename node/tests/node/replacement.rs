@@ -80,6 +80,36 @@ async fn only_seed_is_replaced_through_the_members_that_dial_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn successor_joins_the_cluster_that_decided_and_not_that_of_its_seed() {
+    let mut cluster = with_last_node_down(3).await;
+    let foreign = Cluster::start(1, EngineKind::Fjall).await;
+    fs::write(cluster.configs[2].data.join("fjall/damaged"), "page 7").expect("a marker");
+    allow_joining(&mut cluster, 2);
+    cluster.configs[2].seed = vec![foreign.configs[0].listen.to_string()];
+
+    cluster.restart(2).await.expect("a new node");
+    assert_eq!(cluster.node(2).status().cluster, cluster.node(0).status().cluster);
+    is_member(&client(&cluster, &[0]).await, id(&cluster, 2)).await;
+}
+
+/// The data directory is as a crash leaves it between the decree and the move of the old store.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn interrupted_replacement_ignores_a_seed_in_another_cluster() {
+    let mut cluster = with_last_node_down(3).await;
+    let foreign = with_last_node_down(3).await;
+    let own = cluster.node(0).status().cluster;
+    let data = cluster.configs[2].data.clone();
+    fs::write(data.join("node.toml"), "garbled").expect("a file");
+    fs::write(data.join("successor"), "n9").expect("a file");
+    fs::write(data.join("successor-cluster"), format!("n9 {own:016x}\n")).expect("a file");
+    allow_joining(&mut cluster, 2);
+    cluster.configs[2].seed.push(foreign.configs[0].listen.to_string());
+
+    cluster.restart(2).await.expect("a new node");
+    assert_eq!(cluster.node(2).status().cluster, own);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replacement_on_a_full_disk_requires_discarding_the_old_store() {
     let mut cluster = with_last_node_down(3).await;
     let data = cluster.configs[2].data.clone();

@@ -68,9 +68,11 @@ pub(crate) struct Discovery {
 }
 
 /// Waits until a cluster is discovered or bootstrapped. Meanwhile reports the status of this node,
-/// which `me` describes, in handshakes and in the log.
+/// which `me` describes, in handshakes and in the log. A successor waits for the cluster to which
+/// it is `pinned`, and neither joins nor bootstraps another.
 pub(crate) async fn wait_for_cluster(
     me: WaitingNode,
+    pinned: Option<ClusterId>,
     seeds: &[String],
     listeners: &Listeners,
 ) -> Discovery {
@@ -78,6 +80,7 @@ pub(crate) async fn wait_for_cluster(
     let acceptor = Arc::new(Acceptor::new(me, calls));
     let wait = ClusterWait {
         acceptor: acceptor.clone(),
+        pinned,
         seeds,
         tls: listeners.tls.as_ref(),
         pages: &listeners.pages,
@@ -97,6 +100,8 @@ pub(crate) async fn wait_for_cluster(
 /// Cluster discovery for a node with an empty store.
 struct ClusterWait<'a> {
     acceptor: Arc<Acceptor>,
+    /// The cluster that has decided on this node as a successor, if any.
+    pinned: Option<ClusterId>,
     seeds: &'a [String],
     tls: Option<&'a Tls>,
     pages: &'a Pages,
@@ -113,7 +118,11 @@ impl ClusterWait<'_> {
         loop {
             self.callers.retain(|_, called| called.elapsed() < CALLER_TTL);
             let probes = self.probe_all(self.seeds_and_callers(), false).await;
-            if let Some((cluster, mut nodes)) = probes.cluster(&self.acceptor.me.member) {
+            let found = match self.pinned {
+                Some(cluster) => probes.nodes_of(cluster).map(|nodes| (cluster, nodes)),
+                None => probes.cluster(&self.acceptor.me.member),
+            };
+            if let Some((cluster, mut nodes)) = found {
                 tracing::info!(%cluster, nodes = nodes.join(" "), "discovered a cluster");
                 nodes.retain(|node| !probes.is_seed(node));
                 if let Some(request) = request {
@@ -164,7 +173,9 @@ impl ClusterWait<'_> {
         let me = &self.acceptor.me.member;
         let mut why =
             format!("{} has an empty store and is waiting for a cluster: {probes}", me.name);
-        if probes.bootstrap_objection(true).is_none() {
+        if let Some(cluster) = self.pinned {
+            why += &format!(". As a successor, {}", only_joins(cluster));
+        } else if probes.bootstrap_objection(true).is_none() {
             why +=
                 &format!(". To bootstrap a new cluster, run once: cartwheel init {}", me.address);
         }
@@ -178,6 +189,9 @@ impl ClusterWait<'_> {
 
     /// Computes the first layout, unless another cluster may exist or be about to.
     async fn plan(&self, cluster: &NewCluster) -> Result<Layout, Objection> {
+        if let Some(pinned) = self.pinned {
+            return Err(Objection::NotYet(format!("as a successor, {}", only_joins(pinned))));
+        }
         let probes = self.survey().await;
         if let Some(why) = probes.bootstrap_objection(cluster.despite_silence) {
             return Err(Objection::NotYet(why));
@@ -297,4 +311,12 @@ impl ClusterWait<'_> {
         tracing::info!(why = %refused, "refused a bootstrap request");
         request.respond(HelloResponse::Refused(refused));
     }
+}
+
+/// Explains what a successor that is pinned to `cluster` waits for.
+fn only_joins(cluster: ClusterId) -> String {
+    format!(
+        "it joins only cluster {cluster}; add a running member of that cluster as --seed, or use \
+         an empty data directory for another cluster"
+    )
 }

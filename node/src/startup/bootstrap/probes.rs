@@ -137,9 +137,13 @@ impl Probes {
             candidates = self.clusters(|_, listing| listing == Listing::Name);
         }
         let (cluster, _) = candidates.pop_first().filter(|_| candidates.is_empty())?;
+        Some((cluster, self.nodes_of(cluster)?))
+    }
 
+    /// Returns the addresses of the seeds and callers that belong to `cluster`, if there are any.
+    pub(super) fn nodes_of(&self, cluster: ClusterId) -> Option<Vec<String>> {
         let nodes = self.clusters(|_, _| true).remove(&cluster)?;
-        Some((cluster, nodes.into_iter().map(str::to_owned).collect()))
+        Some(nodes.into_iter().map(str::to_owned).collect())
     }
 
     /// Returns the other nodes that wait for a cluster.
