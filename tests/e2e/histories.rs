@@ -85,5 +85,10 @@ fn report_is_written_on_request_and_overwrites_nothing() {
         assert!(page.contains(&format!(r#""keys":[{{"name":"{key}"#)), "{name}");
         assert!(page.contains(">UNKNOWN</h1>") && page.contains("kill of n"), "{name}");
         assert_eq!(check(&history, &options).0, 254);
+
+        let edn = dir.path().join("history.edn");
+        let both = [options, ["--write-edn", edn.to_str().expect("a path in UTF-8")]].concat();
+        assert_eq!(check(&history, &both).0, 254);
+        assert!(!edn.exists(), "a refused command has left a file");
     }
 }

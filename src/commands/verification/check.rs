@@ -1,7 +1,7 @@
 //! `cartwheel check`: the verdict on a history file.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{BufWriter, Write as _},
     path::{Path, PathBuf},
     sync::{
@@ -103,7 +103,12 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         File::create_new(path).map_err(refuse)
     };
     let edn = args.write_edn.as_ref().map(create).transpose()?;
-    let report = args.report.as_ref().map(create).transpose()?;
+    let report = args.report.as_ref().map(create).transpose().inspect_err(|_| {
+        // The empty file would make the corrected command fail too.
+        if let Some(path) = &args.write_edn {
+            let _ = fs::remove_file(path);
+        }
+    })?;
 
     let is_violated = Arc::new(AtomicBool::new(false));
     guard::run(&is_violated, None, || {
