@@ -46,7 +46,7 @@ impl Explained for cas_register::Results {
             pattern: None,
             stories: examples.map(|violation| explain(violation, &history.faults)).collect(),
             times_ns: completions.map(|completed| completed.time_ns).collect(),
-            findings: self.violations.iter().map(finding).collect(),
+            findings: self.violations.iter().map(|it| finding(it, &history.faults)).collect(),
         }
     }
 
@@ -80,9 +80,22 @@ impl Explained for cas_register::Results {
     }
 }
 
-fn finding(violation: &Violation) -> Finding {
+fn finding(violation: &Violation, faults: &Faults) -> Finding {
+    let Violation { operation, .. } = violation;
+    let outcome =
+        if operation.outcome == Outcome::Ok { "succeeded" } else { "failed its condition" };
+    let values = possible_values(violation);
+    let mut remark = format!("it {outcome}, but the register could only hold {values}");
+
+    // Without times, it is unknown which faults overlap the operation.
+    let from_ns = operation.invoked.time_ns;
+    let to_ns = operation.completed.unwrap_or(operation.invoked).time_ns;
+    if faults.all().is_empty() || (from_ns >= 0 && faults.between(from_ns, to_ns).next().is_none())
+    {
+        remark += "; no fault was active at that time";
+    }
     Finding {
-        remark: format!("the register could only hold {}", possible_values(violation)),
+        remark,
         legal_order: Some(violation.legal_order.clone()),
         ..Finding::new(CLASS, Anchor::Invocation(violation.operation.invoked.position))
     }
