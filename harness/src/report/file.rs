@@ -56,7 +56,7 @@ impl Checked {
     /// Renders the HTML report, which takes three more passes over the history.
     ///
     /// # Errors
-    /// A log of the history's campaign cannot be read.
+    /// The timeline cannot be serialized, which would be a bug.
     pub fn page(&self) -> anyhow::Result<String> {
         // If the file cannot be read, the summary says so.
         let history = History::read(&self.path, &[]).unwrap_or_default();
@@ -134,7 +134,7 @@ fn explain<C: Explained>(path: &Path, judged: &Judged<C>) -> serde_json::Result<
     let subject = path.display().to_string();
     let mut summary = Summary::of_judged(judged, subject, &history, &AdditionTraces::new());
     match &judged.ending.observed_faults {
-        Some(faults) => summary.note_faults(faults, judged.ending.is_live),
+        Some(faults) => summary.note_faults(faults, &history, judged.ending.is_live),
         None => summary.facts.push(("faults", list(&history.faults.counts()))),
     }
     summary.facts.extend(availability(&history));

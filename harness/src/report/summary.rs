@@ -130,7 +130,7 @@ impl Summary {
             summary.reasons.push(("not judged", text));
         }
 
-        summary.note_faults(&count_faults(faults), platform != PlatformKind::Simulator);
+        summary.note_faults(&count_faults(faults), history, platform != PlatformKind::Simulator);
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(history));
@@ -176,11 +176,16 @@ impl Summary {
 
     /// Lists the faults, and the important ones that were not injected. It says so if a simulated
     /// campaign had no audit, and if a live one neither checked a commit nor lost power.
-    pub(super) fn note_faults(&mut self, counts: &BTreeMap<String, u64>, is_live: bool) {
+    pub(super) fn note_faults(
+        &mut self,
+        counts: &BTreeMap<String, u64>,
+        history: &History,
+        is_live: bool,
+    ) {
         self.facts.push(("faults", list(counts)));
         // That an anomaly needed no such fault is no limit of the result.
         if self.verdict != Verdict::Invalid {
-            self.facts.extend(not_injected(counts));
+            self.facts.extend(not_injected(counts, history));
         }
         if !is_live {
             let text = "copies on W disks and fsync, because only real nodes have a disk audit";
@@ -354,13 +359,16 @@ fn subject(results: &Results<impl Check>, platform: PlatformKind) -> String {
     format!("{workload} workload, {nodes}, {time_limit_s} s, seed {seed}{mutant}")
 }
 
-/// Names the faults that a reader may take for granted, but which no nemesis in `counts` causes.
-fn not_injected(counts: &BTreeMap<String, u64>) -> Option<Row> {
+/// Names the faults that a reader may take for granted, but which did not happen. `counts` has
+/// the nemeses whose faults took effect.
+fn not_injected(counts: &BTreeMap<String, u64>, history: &History) -> Option<Row> {
     let has_run = |nemesis: &&Nemesis| counts.get(nemesis.name).is_some_and(|count| *count > 0);
     // These include `membership`, and the others replace the node whose disk they destroy.
     let disk_losses: Vec<_> = Nemesis::all().filter(|nemesis| nemesis.costs_disks).collect();
+    // Not every fault of theirs costs a disk: a join does not.
+    let has_lost_disk = history.faults.all().iter().any(|fault| fault.is_disk_loss());
     let kinds: [(_, &[&Nemesis]); 6] = [
-        ("disk loss", &disk_losses),
+        ("disk loss", if has_lost_disk { &disk_losses } else { &[] }),
         ("power loss", &[Nemesis::POWER]),
         ("full disk", &[Nemesis::DISK_FULL]),
         ("clock skew", &[Nemesis::CLOCK]),

@@ -141,6 +141,12 @@ impl Fault {
         &self.begin.1
     }
 
+    /// Whether the fault destroys a disk, or removes its node without draining it.
+    pub(crate) fn is_disk_loss(&self) -> bool {
+        let f = self.begin.0.as_str();
+        matches!(f, "wipe" | DESTROY_DISKS | "zone-destroy" | "remove" | "replace" | "corrupt")
+    }
+
     /// Whether the fault can have destroyed data that a node stored at `stored_ns`.
     pub(crate) fn can_destroy(&self, stored_ns: i64) -> bool {
         match self.begin.0.as_str() {

@@ -307,3 +307,15 @@ fn a_fault_begins_when_it_has_taken_effect_and_equal_faults_may_overlap() {
     let spans: Vec<_> = faults.all().iter().map(|fault| (fault.from_ns, fault.to_ns)).collect();
     assert_eq!(spans, [(1, Some(4)), (3, Some(6))]);
 }
+
+#[test]
+fn join_is_no_disk_loss() {
+    for (f, is_disk_loss) in [("join", false), ("leave", false), ("remove", true)] {
+        let history = History::new([Event::nemesis(f, "n2")], &[]);
+        let mut summary = Summary::new(Verdict::Valid, String::new(), None);
+        summary.note_faults(&BTreeMap::from([("membership".to_owned(), 1)]), &history, false);
+        let text = summary.lines(false, false).join("\n");
+        assert_eq!(text.contains("no disk loss"), !is_disk_loss, "{text}");
+        assert!(!text.contains("membership change"), "{text}");
+    }
+}

@@ -631,7 +631,8 @@ fn every_report_says_that_fsync_was_not_tested() {
 fn report_says_what_was_not_injected_or_checked() {
     let facts = |nemesis: &str, is_live| {
         let mut summary = Summary::new(Verdict::Valid, String::new(), None);
-        summary.note_faults(&[(nemesis.to_owned(), 1)].into(), is_live);
+        let history = History::new([Event::nemesis(nemesis, "n1")], &[]);
+        summary.note_faults(&[(nemesis.to_owned(), 1)].into(), &history, is_live);
         summary.lines(false, false).join("\n")
     };
     assert!(facts("kill", true).contains("no disk loss, power loss,"));
