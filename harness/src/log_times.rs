@@ -16,7 +16,7 @@ use std::{
 };
 
 /// The name of the file of times.
-const FILE: &str = "log-times.tsv";
+pub(crate) const FILE: &str = "log-times.tsv";
 /// The time between two looks at the logs, by which a line's time may be late.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The time of the lines that were written before the capture began.
@@ -84,6 +84,11 @@ impl LogTimes {
         Ok(times)
     }
 
+    /// The names of the logs that have times, even if they no longer exist.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.lengths.keys()
+    }
+
     /// Whether the lines of this log have times.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.lengths.contains_key(name)
@@ -140,7 +145,9 @@ fn follow(
     let mut lengths = BTreeMap::new();
     let mut look = |times: &mut LineWriter<File>, clock: &dyn Fn() -> i64| {
         for name in log_names(dir)? {
-            let length = fs::metadata(dir.join(&name))?.len();
+            // A log that has vanished must not end the capture of the others.
+            let Ok(metadata) = fs::metadata(dir.join(&name)) else { continue };
+            let length = metadata.len();
             if lengths.insert(name.clone(), length) != Some(length) {
                 writeln!(times, "{}\t{length}\t{name}", clock())?;
             }

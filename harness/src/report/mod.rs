@@ -33,7 +33,7 @@ use cartwheel_checker::Verdict;
 use serde::Serialize;
 
 use self::{explained::Finished, history::History, statistics::Statistics};
-use crate::{run_dir::RunDir, words::relative};
+use crate::{cluster::process::Host, run_dir::RunDir, words::relative};
 pub(crate) use explained::Explained;
 pub(crate) use failure::Failure;
 pub use file::{Checked, Checker, check_file};
@@ -54,14 +54,15 @@ struct ResultsFile<'a, C> {
 /// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
 /// which contains its history, and `failure.json` if it is invalid. The summary is printed first,
 /// and the large files come last. `flags` are those that repeat the campaign with another schedule.
-/// `notices` are the remarks on the campaign that have already been printed.
+/// `notices` are the remarks on the campaign that have already been printed. The secrets of
+/// `hosts` are masked in the logs that the page embeds.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.
 pub(crate) fn write(
     dir: &RunDir,
     results: &Results<impl Explained>,
-    platform: PlatformKind,
+    (platform, hosts): (PlatformKind, &[Host]),
     flags: Vec<String>,
     faults: &[FaultInterval],
     notices: &[String],
@@ -83,7 +84,7 @@ pub(crate) fn write(
     let fsync = summary.untested_fsync().map(|(_, text)| text.as_str());
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics, fsync })?;
     dir.write(page::STYLE_FILE, page::STYLE)?;
-    dir.write("report.html", &page::of_campaign(&campaign, &summary, notices)?)
+    dir.write("report.html", &page::of_campaign(&campaign, &summary, notices, hosts)?)
 }
 
 /// Counts faults by the name of their nemesis.

@@ -252,7 +252,7 @@ impl<'a> Addition<'a> {
             onset.filter(is_new).map(|read| read.completed.time_ns).filter(|time_ns| *time_ns >= 0);
         if let Some(since) = since.map(seconds) {
             let verb = if is_removal { "returned" } else { "missed" };
-            text += &format!(" Reads {verb} it from {since} on");
+            text += &format!(" Reads always {verb} it from {since} on");
             if !suspects.is_empty() {
                 text += &format!(", after {}", named(suspects, true));
             }

@@ -19,7 +19,7 @@ use super::{
     network,
 };
 use crate::{
-    cluster::process::NetworkReport,
+    cluster::process::{Hosts, NetworkReport},
     report::{self, Explained, brief},
     run_dir::RunDir,
     words::relative,
@@ -140,10 +140,11 @@ fn publish<C: Explained>(
     let counters = seen.network.as_ref().and_then(network::describe);
     let mut notices = seen.notices.clone();
     notices.extend([spec.rate_notice(), spec.http_notice(), counters].into_iter().flatten());
+    let hosts = spec.platform.hosts().map(Hosts::to_vec).unwrap_or_default();
     report::write(
         dir,
         &results,
-        spec.platform.kind(),
+        (spec.platform.kind(), &hosts),
         spec.flags_beside_schedule(),
         faults,
         &notices,

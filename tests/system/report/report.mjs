@@ -54,6 +54,13 @@ async function everyLostItemIsListedAndLinksToItsPlace() {
   const lost = page.locator("#anomalies li", { hasText: /^lost in/ });
   assert.deepEqual(await lost.locator("code").allInnerTexts(), results.lost);
 
+  const story = await page.getByText("Show it on the timeline").first().getAttribute("href");
+  const entry = await page.locator(`#anomalies li:has(a[href="${story}"])`).innerText();
+  assert(entry.startsWith(await page.locator("#selected").innerText()), entry);
+  const list = await page.locator("#events").boundingBox();
+  const row = await page.locator("#events .anomaly").first().boundingBox();
+  assert(list && row && row.y >= list.y && row.y + row.height <= list.y + list.height);
+
   const link = lost.last().getByRole("link");
   const cart = (await link.innerText()).replace("lost in ", "");
   for (let round = 0; round < 2; round++) {

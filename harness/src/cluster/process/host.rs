@@ -14,8 +14,8 @@ use crate::{
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The variables that name a web proxy, which no process in our network namespaces can reach.
 const PROXY_VARIABLES: [&str; 4] = ["http_proxy", "https_proxy", "all_proxy", "grpc_proxy"];
-/// What stands for an argument of a prefix in a message.
-const MASK: &str = "***";
+/// What stands for a secret, such as an argument of a prefix, in a message.
+pub(crate) const MASK: &str = "***";
 
 /// A place to run commands, given as a command prefix. The default is the harness's own
 /// environment.
@@ -37,7 +37,7 @@ impl Host {
     }
 
     /// A machine or container behind a prefix such as `ssh n1`, with the campaign's directory.
-    pub(super) fn remote(name: String, prefix: Vec<String>, directory: String) -> Self {
+    pub(crate) fn remote(name: String, prefix: Vec<String>, directory: String) -> Self {
         Self { name, prefix, directory: Some(directory) }
     }
 
@@ -78,7 +78,7 @@ impl Host {
     }
 
     /// Masks the arguments of the prefix in its own error output, which may repeat them.
-    pub(super) fn mask(&self, output: &str) -> String {
+    pub(crate) fn mask(&self, output: &str) -> String {
         // A secret may be a part of an argument, as in `PW=secret` and `-psecret`, and a message
         // may escape its quotes and backslashes.
         let is_separator = |it: char| it.is_whitespace() || "'\"=\\".contains(it);

@@ -54,11 +54,11 @@ fn list(anomalies: &[Anomaly], count: usize) -> String {
         return String::new();
     }
     let mut items = String::new();
-    for (number, Anomaly { class, anchor, key, text, .. }) in anomalies.iter().enumerate() {
-        let place = link(number, &escape(&format!("{class} in {key}")));
+    for (number, Anomaly { class, anchor, key_name, text, .. }) in anomalies.iter().enumerate() {
+        let place = link(number, &escape(&format!("{class} in {key_name}")));
         let _ = write!(items, "<li>{place}: {}", escape(text));
         if let Anchor::Item(item) = anchor {
-            let _ = write!(items, " <code>{}</code>", escape(item));
+            let _ = write!(items, " (item <code>{}</code>)", escape(item));
         }
         items += "</li>";
     }

@@ -17,6 +17,7 @@ use super::{
     timeline::{Model, Timeline},
 };
 use crate::{
+    cluster::process::Host,
     log_times::log_names,
     words::{escape, millis, thousands},
 };
@@ -41,14 +42,15 @@ struct Parts {
 }
 
 /// Renders the page of a campaign. `notices` are the remarks that the terminal showed before the
-/// summary.
+/// summary. The secrets of `hosts` are masked in the logs.
 ///
 /// # Errors
-/// A log cannot be read.
+/// The timeline cannot be serialized, which would be a bug.
 pub(super) fn of_campaign<C: Explained>(
     campaign: &Finished<'_, C>,
     summary: &Summary,
     notices: &[String],
+    hosts: &[Host],
 ) -> anyhow::Result<String> {
     let Finished { results, faults, history, .. } = *campaign;
     let mut anomalies = summary.diagnosis.times_ns.clone();
@@ -62,16 +64,17 @@ pub(super) fn of_campaign<C: Explained>(
         totals: totals(&results.judged, history, faults.len()),
         notices: notices.iter().map(|notice| row("note", &escape(notice))).collect(),
         charts: charts.faults(results.nodes, faults) + &charts.throughput() + &charts.latency(),
-        details: details(campaign, &log_names(&history.logs_dir())?),
+        details: details(campaign, &log_names(&history.logs_dir()).unwrap_or_default()),
     };
-    let timeline = Timeline::new(history, C::MODEL, &summary.diagnosis.findings, Some(faults))?;
+    let timeline =
+        Timeline::new(history, C::MODEL, &summary.diagnosis.findings, Some(faults), hosts);
     render(summary, history, &timeline, &parts)
 }
 
 /// Renders the page of a history that was checked alone.
 ///
 /// # Errors
-/// A log cannot be read.
+/// The timeline cannot be serialized, which would be a bug.
 pub(super) fn of_history(
     summary: &Summary,
     history: &History,
@@ -82,7 +85,7 @@ pub(super) fn of_history(
         let charts = Charts::new(history, summary.diagnosis.times_ns.clone(), None);
         parts.charts = charts.throughput() + &charts.latency();
     }
-    let timeline = Timeline::new(history, model, &summary.diagnosis.findings, None)?;
+    let timeline = Timeline::new(history, model, &summary.diagnosis.findings, None, &[]);
     render(summary, history, &timeline, &parts)
 }
 
@@ -116,11 +119,9 @@ fn render(
 {charts}
 {faults}
 {anomalies}
-{timeline_html}
+{viewer}
 <h2>Details</h2>
 <table class="rows">{details}{more_details}</table>
-<script type="application/json" id="timeline-data">{data}</script>
-<script type="module">{script}</script>
 </body>
 </html>
 "#,
@@ -133,8 +134,21 @@ fn render(
         facts = rows(&facts),
         faults = faults::render(timeline),
         anomalies = anomalies::render(&summary.diagnosis, &timeline.anomalies),
-        timeline_html = include_str!("timeline.html"),
+        viewer = viewer(timeline)?,
         more_details = rows(&summary.details),
+    ))
+}
+
+/// Renders the timeline with its data and its script, unless it is empty.
+fn viewer(timeline: &Timeline) -> serde_json::Result<String> {
+    if timeline.is_empty() {
+        return Ok(String::new());
+    }
+    Ok(format!(
+        r#"{html}
+<script type="application/json" id="timeline-data">{data}</script>
+<script type="module">{script}</script>"#,
+        html = include_str!("timeline.html"),
         // No text can end the element, and `JSON.parse` restores the character.
         data = serde_json::to_string(timeline)?.replace('<', r"\u003c"),
         script = include_str!("timeline.js"),
@@ -193,9 +207,10 @@ fn details(campaign: &Finished<'_, impl Explained>, logs: &[String]) -> String {
     let results = campaign.results;
     let mut rows = vec![("reproduce", format!("<code>{}</code>", escape(&results.command)))];
     rows.extend(results.simulated.as_ref().map(|text| ("simulator", escape(text))));
+    let place = "(files in the campaign's directory)";
     if !logs.is_empty() {
-        rows.push(("logs", logs.iter().map(|log| link("nodes/", log)).collect()));
+        rows.push(("logs", logs.iter().map(|log| link("nodes/", log)).collect::<String>() + place));
     }
-    rows.push(("files", FILES.map(|file| link("", file)).concat()));
+    rows.push(("files", FILES.map(|file| link("", file)).concat() + place));
     rows.iter().map(|(label, html)| row(label, html)).collect()
 }

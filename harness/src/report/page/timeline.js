@@ -33,9 +33,10 @@
  * @property {number | null} to
  * @property {string[]} nodes
  * @property {[string, string][]} links
+ * @property {boolean} isCut
  *
  * @typedef {{name: string, operations: Operation[], operationCount: number}} Key
- * @typedef {{name: string, node: string | null, lines: [number, string][], lineCount: number}} Log
+ * @typedef {{name: string, node: string, lines: [number, string][], lineCount: number}} Log
  *
  * @typedef {object} Data
  * @property {boolean} hasTimes
@@ -46,7 +47,7 @@
  * @property {number} keyCount
  * @property {Fault[]} faults
  * @property {number} faultCount
- * @property {{files: Log[], untimed: string[]}} logs
+ * @property {{files: Log[], untimed: string[], unreadable: string[]}} logs
  *
  * @typedef {object} Item An operation, a fault or a log line, as it is drawn and listed.
  * @property {number} from
@@ -64,12 +65,12 @@ const AXIS = 20;
 const LANE = 22;
 /** The approximate width of one character of a label. */
 const CHARACTER = 6.2;
-/** The most lanes of clients, the most lanes of links, and the most rows of a list. */
+/** The most lanes each of clients, of nodes and of links, and the most rows of a list. */
 const MAX_LANES = 40;
 const MAX_ROWS = 500;
 /** The shortest drag that zooms, in pixels. A shorter one is a click. */
 const MIN_DRAG = 6;
-/** The lane of the faults and logs that belong to no node. */
+/** The lane of the faults that belong to no node. */
 const CLUSTER = "cluster";
 const OUTCOMES = { ok: "ok", fail: "failed", info: "outcome unknown" };
 
@@ -80,6 +81,7 @@ const byName = new Intl.Collator("en", { numeric: true }).compare;
 
 /** @type {Data} */
 const data = JSON.parse(byId("timeline-data").textContent);
+const allNodes = new Set(data.nodes);
 const chart = byId("lanes");
 /** The shortest period that can be viewed. */
 const MIN_SPAN = data.hasTimes ? 100_000 : 4;
@@ -162,7 +164,7 @@ function operationItem(operation) {
 }
 
 /** @param {Fault} fault @param {string} node The filter. @returns {Item} */
-function faultItem({ label, style, from, to, nodes, links }, node) {
+function faultItem({ label, style, from, to, nodes, links, isCut }, node) {
   const labels = new Map(nodes.map(name => [name, label]));
   const directions = new Set(links.map(link => link.join("→")));
   const names = new Set();
@@ -171,7 +173,8 @@ function faultItem({ label, style, from, to, nodes, links }, node) {
     const name = directions.has(`${receiver}→${sender}`) ? lane : `${sender}→${receiver}`;
     names.add(name);
     if (node && sender !== node && receiver !== node) continue;
-    labels.set(lane, name === lane ? label : `only ${name}: ${label}`);
+    const oneWay = isCut ? `${name} dropped` : name;
+    labels.set(lane, name === lane ? label : `${oneWay}: ${label}`);
   }
   if (!labels.size) labels.set(CLUSTER, label);
 
@@ -182,7 +185,7 @@ function faultItem({ label, style, from, to, nodes, links }, node) {
 
 /** @param {Log} log @returns {Item[]} */
 function logItems({ name, node, lines }) {
-  const labels = new Map([[node ?? CLUSTER, ""]]);
+  const labels = new Map([[node, ""]]);
   return lines.map(([from, text]) => ({ from, to: from, style: "log", labels, who: name, text }));
 }
 
@@ -222,13 +225,15 @@ function xOf(/** @type {number} */ time) {
 /** Returns the names of the lanes from top to bottom, and the number of those that do not fit. */
 function laneNames(/** @type {Item[]} */ visible) {
   const node = field("node").value;
-  const nodes = node ? [node] : [...data.nodes].sort(byName);
+  const nodes = node ? [node] : data.nodes;
   const clients = new Set();
+  const busyNodes = new Set();
   const others = new Set();
   for (const item of visible) {
     for (const lane of item.labels.keys()) {
       if (item.operation) clients.add(lane);
-      else if (!data.nodes.includes(lane)) others.add(lane);
+      else if (!allNodes.has(lane)) others.add(lane);
+      else if (!node) busyNodes.add(lane);
     }
   }
 
@@ -236,7 +241,7 @@ function laneNames(/** @type {Item[]} */ visible) {
   const ofAnomaly = visible.filter(item => item.style === "anomaly").map(item => item.who);
   const first = (/** @type {Iterable<string>} */ lanes) =>
     [...new Set(lanes)].slice(0, MAX_LANES).sort(byName);
-  const names = [...first([...ofAnomaly, ...clients]), ...nodes, ...first(others)];
+  const names = [[...ofAnomaly, ...clients], [...busyNodes, ...nodes], others].flatMap(first);
   return { names, omitted: clients.size + nodes.length + others.size - names.length };
 }
 
@@ -350,7 +355,7 @@ function showEvents(/** @type {Item[]} */ visible) {
   const list = byId("events");
   const rows = shown.map(row);
   list.replaceChildren(...rows);
-  list.scrollTop = clicked ? rows[centre - start].offsetTop - list.clientHeight / 3 : 0;
+  list.scrollTop = centre >= 0 ? rows[centre - start].offsetTop - list.clientHeight / 3 : 0;
   let note = listed.length ? "" : "Nothing in view passes the filters.";
   if (shown.length < listed.length) {
     note = `These are ${count(shown.length)} of ${count(listed.length)} events; zoom in or filter.`;
@@ -388,7 +393,7 @@ function showOrder() {
 /** Says what the page does not embed or draw. */
 function showOmissions(/** @type {number} */ lanes) {
   const key = currentKey();
-  const { files, untimed } = data.logs;
+  const { files, untimed, unreadable } = data.logs;
   /** @type {[number, number, string][]} */
   const shares = [
     [data.keys.length, data.keyCount, "keys"],
@@ -405,6 +410,7 @@ function showOmissions(/** @type {number} */ lanes) {
   if (lanes) notes.push(`${count(lanes)} more lanes do not fit; zoom in or filter.`);
   if (!files.length) notes.push("There are no log lines with times for this history.");
   if (untimed.length) notes.push(`These logs have no times: ${untimed.join(", ")}.`);
+  if (unreadable.length) notes.push(`These files cannot be read: ${unreadable.join(", ")}.`);
   byId("omitted").textContent = notes.join(" ");
 }
 
@@ -470,9 +476,12 @@ function selectAnomaly(/** @type {number} */ number) {
   select(data.keys.findIndex(key => key.name === data.anomalies[number].key), number);
 }
 
+const anomalyOf = (/** @type {string} */ fragment) =>
+  Number(/^#anomaly-(\d+)$/.exec(fragment)?.[1]) - 1;
+
 /** Goes to the anomaly that a fragment such as `#anomaly-3` names, if there is one. */
 function followLink(/** @type {string} */ fragment) {
-  const number = Number(/^#anomaly-(\d+)$/.exec(fragment)?.[1]) - 1;
+  const number = anomalyOf(fragment);
   if (!data.anomalies[number]) return;
   selectAnomaly(number);
   byId("timeline").scrollIntoView();
@@ -539,6 +548,8 @@ addEventListener("click", ({ target }) => {
   if (target instanceof HTMLAnchorElement && target.hash === location.hash) followLink(target.hash);
 });
 
-if (data.anomalies.length) selectAnomaly(0);
+// The first link is that of the first story, if there is one.
+const firstLink = document.querySelector('a[href^="#anomaly-"]')?.getAttribute("href");
+if (firstLink) selectAnomaly(anomalyOf(firstLink));
 else select(0, -1);
 followLink(location.hash);

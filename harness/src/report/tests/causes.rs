@@ -92,8 +92,8 @@ fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
     let (text, steps) = example(&summary);
     let expected = "\"milk\" in c was acknowledged (first choice n1) at 1.000 s during the \
                     partition that \
-        isolated n1 and never removed, but no final read has it. Reads missed it from 3.000 s on, \
-        after the power loss on n1 and n2 at 2.000 s.";
+        isolated n1 and never removed, but no final read has it. Reads always missed it from \
+        3.000 s on, after the power loss on n1 and n2 at 2.000 s.";
     assert!(text.ends_with(expected), "{text}");
     let expected = [
         "partition that isolated n1, until 1.100 s",

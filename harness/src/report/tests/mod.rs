@@ -97,7 +97,7 @@ fn report(
     let campaign = Finished { results, platform, faults: &faults, history: &history };
     let statistics = Statistics::new(&results.judged.check, &history);
     let summary = Summary::of_campaign(&campaign, &statistics, Path::new("report.html"));
-    let page = page::of_campaign(&campaign, &summary, &[]).expect("a page");
+    let page = page::of_campaign(&campaign, &summary, &[], &[]).expect("a page");
     (summary, page)
 }
 
@@ -286,8 +286,8 @@ fn a_loss_is_explained_with_names_and_recorded_facts() {
         report(&events, results, PlatformKind::Proxy).0.diagnosis.stories.remove(0)
     };
     let from_history = "client 3's \"batteries\" in <c> was acknowledged at 2.000 s and never \
-        removed, but no final read has it. Reads missed it from 5.000 s on. Client 4 concurrently \
-        added \"milk\", and no read shows both writes.";
+        removed, but no final read has it. Reads always missed it from 5.000 s on. \
+        Client 4 concurrently added \"milk\", and no read shows both writes.";
     assert_eq!(story(&results).text, from_history);
 
     let dropped = TraceStep {

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use cartwheel_checker::EventType;
 use serde::Serialize;
 
-use super::{entries::Entry, excerpt, format_time};
+use super::{entries::Entry, excerpt, format_time, key_name};
 
 /// An anomaly as a checker reports it.
 #[derive(Debug)]
@@ -54,7 +54,10 @@ pub(crate) struct Anomaly {
     pub(crate) class: &'static str,
     #[serde(skip)]
     pub(crate) anchor: Anchor,
-    pub(crate) key: String,
+    #[serde(skip)]
+    pub(super) key: String,
+    #[serde(rename = "key")]
+    pub(crate) key_name: String,
     pub(crate) text: String,
     /// Whether it is about an item, which reads return or lack.
     is_of_item: bool,
@@ -81,6 +84,8 @@ pub(super) struct Locator<'a> {
 struct Place {
     subject: Option<Mark>,
     proof: Option<Mark>,
+    /// The position of the last invocation of a read that showed the write.
+    last_seen: usize,
 }
 
 /// What is remembered of an operation.
@@ -172,13 +177,20 @@ impl<'a> Locator<'a> {
             let Finding { anchor, proof, .. } = &self.findings[*number];
             let place = &mut self.places[*number];
             let written_at = place.subject.as_ref().and_then(|write| write.completed_at);
-            if written_at.is_none_or(|position| read.position < position) {
+            // Reads arrive as they complete, but count in the order of invocation, as in a story.
+            if written_at.is_none_or(|position| read.position < position.max(place.last_seen)) {
                 continue;
             }
+            let is_before_proof = place.proof.as_ref().is_none_or(|it| read.position < it.position);
             if returned.contains(anchor) == (*proof == Proof::Back) {
-                place.proof.get_or_insert_with(|| Mark::of(read));
+                if is_before_proof {
+                    place.proof = Some(Mark::of(read));
+                }
             } else if !read.is_final() {
-                place.proof = None;
+                place.last_seen = read.position;
+                if !is_before_proof {
+                    place.proof = None;
+                }
             }
         }
     }
@@ -204,6 +216,7 @@ impl Place {
             anchor: finding.anchor.clone(),
             is_of_item: matches!(finding.anchor, Anchor::Item(_)),
             key: marks.last()?.key.clone(),
+            key_name: key_name(&marks.last()?.key),
             text: clauses.join("; "),
             from: marks.iter().map(|mark| mark.span[0]).min()?,
             to: marks.iter().map(|mark| mark.span[1]).max()?,

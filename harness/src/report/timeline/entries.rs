@@ -102,9 +102,8 @@ impl Entry {
             Model::Registers => Content::of_register(event),
             Model::Set => Content::of_set(event),
         };
-        let mut content =
+        let content =
             content.unwrap_or_else(|| Content::labelled(format!("{} {}", event.f, event.value)));
-        content.key = excerpt(&content.key);
 
         let mut entry = Self { client, position, completed_at, invocation, completion, content };
         let flags = [

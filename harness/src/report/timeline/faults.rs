@@ -18,6 +18,7 @@ const FAULT_WEIGHT: usize = 10;
 
 /// One fault. If it has neither nodes nor links, it concerns the whole cluster.
 #[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Fault {
     pub(crate) label: String,
     /// The CSS class.
@@ -29,6 +30,8 @@ pub(crate) struct Fault {
     nodes: BTreeSet<String>,
     /// The sender and the receiver of each link that it affects.
     pub(crate) links: BTreeSet<[String; 2]>,
+    /// Whether those links drop everything, instead of being slow or lossy.
+    is_cut: bool,
 }
 
 impl Fault {
@@ -45,6 +48,7 @@ impl Fault {
             from: from.as_nanos() as i64,
             to: to.map(|to| to.as_nanos() as i64),
             nodes,
+            is_cut: fault.condition().link_fault.cut.is_some(),
             links: links.iter().map(|link| [link.from.to_string(), link.to.to_string()]).collect(),
         }
     }
@@ -61,15 +65,15 @@ impl Fault {
                 to: recorded.to_ns,
                 nodes: BTreeSet::new(),
                 links: BTreeSet::new(),
+                is_cut: !matches!(recorded.kind.as_str(), "slowdown" | "packet loss"),
             };
             fault.collect(recorded.value(), contacted);
-            if !fault.links.is_empty() {
+            if let Some(style) = ["kill", "pause"].into_iter().find(|it| *it == recorded.kind) {
+                fault.links.clear();
+                fault.style = style;
+            } else if !fault.links.is_empty() {
                 fault.nodes.clear();
                 fault.style = "network";
-            } else if let Some(style) =
-                ["kill", "pause"].into_iter().find(|it| *it == recorded.kind)
-            {
-                fault.style = style;
             }
             all.push(fault);
         }
@@ -84,21 +88,14 @@ impl Fault {
     /// Adds the nodes and links of a value. As in Jepsen, a map from a name to a collection of
     /// names has a receiver and the senders that it does not hear.
     fn collect(&mut self, value: &Value, contacted: &BTreeSet<String>) {
-        if let Some(name) = value.name().map(excerpt) {
-            if contacted.contains(&name) || name.parse::<NodeNumber>().is_ok() {
-                self.nodes.insert(name);
-            }
+        if let Some(node) = known_node(value, contacted) {
+            self.nodes.insert(node);
         } else if let Value::Map(entries) = value {
             for (key, value) in entries {
-                let senders = value.elements().into_iter().flatten().filter_map(Value::name);
-                // A key such as `targets` is no receiver.
-                let is_receiver = |name: &&str| {
-                    matches!(key, Value::Text(_))
-                        || contacted.contains(*name)
-                        || name.parse::<NodeNumber>().is_ok()
-                };
-                if let Some(receiver) = key.name().filter(is_receiver) {
-                    self.links.extend(senders.map(|sender| [sender, receiver].map(excerpt)));
+                if let Some(receiver) = known_node(key, contacted) {
+                    let senders = value.elements().into_iter().flatten();
+                    let senders = senders.filter_map(|sender| known_node(sender, contacted));
+                    self.links.extend(senders.map(|sender| [sender, receiver.clone()]));
                 }
                 self.collect(key, contacted);
                 self.collect(value, contacted);
@@ -107,6 +104,12 @@ impl Fault {
             value.elements().into_iter().flatten().for_each(|it| self.collect(it, contacted));
         }
     }
+}
+
+/// Returns the name in a value, if it is like those of our nodes, or among the `contacted` ones.
+fn known_node(value: &Value, contacted: &BTreeSet<String>) -> Option<String> {
+    let name = excerpt(value.name()?);
+    (contacted.contains(&name) || name.parse::<NodeNumber>().is_ok()).then_some(name)
 }
 
 /// Returns the faults that fit into a page, in the order of their beginnings.

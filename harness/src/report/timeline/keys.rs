@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{
     Anchor, Anomaly,
     entries::{self, Entry, Model},
-    excerpt,
+    excerpt, key_name,
     nearest::{Focus, Nearest},
 };
 use crate::report::history::History;
@@ -163,7 +163,7 @@ pub(super) fn select(
         operations.extend(essential);
         operations.sort_unstable_by_key(|operation| operation.position);
         let operation_count = census.operation_count(key);
-        keys.push(Key { name: key.to_owned(), operations, operation_count });
+        keys.push(Key { name: key_name(key), operations, operation_count });
     }
     keys
 }

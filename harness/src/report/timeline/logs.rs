@@ -1,6 +1,7 @@
-//! The log lines of a timeline.
+//! The log lines of a timeline. It has only the nodes' own output, because the logs of adapters,
+//! commands and faults may repeat credentials, and people pass the page around.
 
-use std::io;
+use std::collections::BTreeSet;
 
 use cartwheel_campaign::fault::NodeNumber;
 use serde::Serialize;
@@ -10,7 +11,8 @@ use super::{
     nearest::{Focus, Nearest},
 };
 use crate::{
-    log_times::{EARLIER_NS, LogTimes, log_names},
+    cluster::process::Host,
+    log_times::{self, EARLIER_NS, LogTimes, log_names},
     report::history::History,
 };
 
@@ -25,6 +27,8 @@ pub(super) struct Logs {
     pub(super) files: Vec<Log>,
     /// The names of the logs whose lines have no times.
     untimed: Vec<String>,
+    /// The names of the files that cannot be read or have vanished.
+    pub(super) unreadable: Vec<String>,
 }
 
 /// A log with some or all of the lines that were written while the clients ran.
@@ -32,43 +36,58 @@ pub(super) struct Logs {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Log {
     name: String,
-    /// The node with whose name the file's begins.
-    node: Option<String>,
+    /// The node whose output it is.
+    node: String,
     /// The time and the text of each line.
     pub(super) lines: Vec<(i64, String)>,
     line_count: usize,
 }
 
 impl Logs {
-    /// Reads the logs that a campaign has kept beside its history.
-    pub(super) fn read(history: &History, focus: &Focus) -> io::Result<Self> {
-        let Some(origin) = &history.origin else { return Ok(Self::default()) };
+    /// Reads the logs that a campaign keeps beside its history, and masks the secrets of `hosts`.
+    pub(super) fn read(history: &History, focus: &Focus, hosts: &[Host]) -> Self {
+        let mut logs = Self::default();
+        let Some(origin) = &history.origin else { return logs };
         let dir = history.logs_dir();
-        let times = LogTimes::read(&dir, origin)?;
-        let (timed, untimed): (Vec<_>, Vec<_>) =
-            log_names(&dir)?.into_iter().partition(|name| times.has(name));
+        let Ok(times) = LogTimes::read(&dir, origin) else {
+            logs.unreadable.push(log_times::FILE.to_owned());
+            return logs;
+        };
+        let timed: BTreeSet<_> =
+            times.names().filter_map(|name| Some((node_of(name)?, name))).collect();
+        let untimed = log_names(&dir).into_iter().flatten().filter(|name| !times.has(name));
+        logs.untimed = untimed.map(|name| excerpt(&name)).collect();
 
-        let mut files = Vec::new();
-        for name in &timed {
+        for (node, name) in &timed {
             let mut nearest = Nearest::new(MAX_BYTES / timed.len());
             let mut line_count = 0;
-            times.scan(name, |time_ns, line| {
+            let scanned = times.scan(name, |time_ns, line| {
                 if time_ns != EARLIER_NS && !line.is_empty() {
                     line_count += 1;
-                    let text = excerpt(line);
+                    let text =
+                        excerpt(&hosts.iter().fold(line.to_owned(), |it, host| host.mask(&it)));
                     let weight = text.len() + LINE_OVERHEAD;
                     nearest.push((time_ns, text), focus.distance(time_ns, time_ns), weight);
                 }
-            })?;
-            let node = name.split(['-', '.']).next().filter(|it| it.parse::<NodeNumber>().is_ok());
-            let node = node.map(str::to_owned);
-            files.push(Log { name: excerpt(name), node, lines: nearest.into_items(), line_count });
+            });
+            let name = excerpt(name);
+            if scanned.is_ok() {
+                let lines = nearest.into_items();
+                logs.files.push(Log { name, node: node.to_string(), lines, line_count });
+            } else {
+                logs.unreadable.push(name);
+            }
         }
-        Ok(Self { files, untimed: untimed.iter().map(|name| excerpt(name)).collect() })
+        logs
     }
 
     /// The nodes that have a log.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &String> {
-        self.files.iter().filter_map(|log| log.node.as_ref())
+        self.files.iter().map(|log| &log.node)
     }
+}
+
+/// Returns the node whose own output the log with this name is.
+fn node_of(name: &str) -> Option<NodeNumber> {
+    name.strip_suffix(".log")?.parse().ok()
 }

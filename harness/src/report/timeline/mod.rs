@@ -11,7 +11,10 @@ mod keys;
 mod logs;
 mod nearest;
 
-use std::{collections::BTreeSet, io};
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hasher as _},
+};
 
 use cartwheel_campaign::history::FaultInterval;
 use cartwheel_text::printable;
@@ -29,7 +32,10 @@ pub(crate) use self::{
     faults::Fault,
 };
 use super::history::History;
-use crate::words::seconds;
+use crate::{
+    cluster::process::{Host, MASK},
+    words::seconds,
+};
 
 /// The maximum number of anomalies that a page lists.
 const MAX_ANOMALIES: usize = 10_000;
@@ -58,16 +64,15 @@ pub(super) struct Timeline {
 
 impl Timeline {
     /// Selects the data of a history and of the logs beside it. A campaign knows which `intervals`
-    /// of faults took effect; without them, the faults are those of the nemesis's events.
-    ///
-    /// # Errors
-    /// A log cannot be read.
+    /// of faults took effect; without them, the faults are those of the nemesis's events. The
+    /// secrets of its `hosts` are masked in the logs.
     pub(super) fn new(
         history: &History,
         model: Model,
         findings: &[Finding],
         intervals: Option<&[FaultInterval]>,
-    ) -> io::Result<Self> {
+        hosts: &[Host],
+    ) -> Self {
         let has_times = history.has_times();
         let mut locator = Locator::new(&findings[..findings.len().min(MAX_ANOMALIES)]);
         let mut census = Census::default();
@@ -84,12 +89,12 @@ impl Timeline {
         };
         let fault_count = faults.len();
         let faults = faults::select(faults, &focus);
-        let logs = Logs::read(history, &focus)?;
+        let logs = Logs::read(history, &focus, hosts);
 
         let mut nodes = census.nodes.clone();
         nodes.extend(faults.iter().flat_map(Fault::all_nodes).cloned());
         nodes.extend(logs.nodes().cloned());
-        Ok(Self {
+        Self {
             has_times,
             span: census.span.unwrap_or_default(),
             nodes,
@@ -99,7 +104,12 @@ impl Timeline {
             faults,
             fault_count,
             logs,
-        })
+        }
+    }
+
+    /// Whether there is nothing to draw, as for a history that cannot be read.
+    pub(super) fn is_empty(&self) -> bool {
+        self.key_count == 0 && self.fault_count == 0 && self.logs.files.is_empty()
     }
 
     /// Formats a time of this timeline.
@@ -112,12 +122,36 @@ fn format_time(time: i64, has_times: bool) -> String {
     if has_times { seconds(time) } else { format!("event {time}") }
 }
 
-/// Cuts foreign text to [`MAX_TEXT`] characters, and makes its control characters visible.
+/// Returns the name of a key on the page. If that is not the key itself, a hash keeps it distinct.
+fn key_name(key: &str) -> String {
+    let name = excerpt(key);
+    if name == key {
+        return name;
+    }
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key.as_bytes());
+    format!("{name} #{:016x}", hasher.finish())
+}
+
+/// Cuts foreign text to [`MAX_TEXT`] characters, masks the credentials in its URLs, and makes its
+/// control characters visible.
 fn excerpt(text: &str) -> String {
+    let text: String = text.split_inclusive([' ', '"']).map(mask_credentials).collect();
     match text.char_indices().nth(MAX_TEXT) {
         Some((end, _)) => printable(&text[..end]) + "…",
-        None => printable(text),
+        None => printable(&text),
     }
+}
+
+/// Masks `user:password` in `scheme://user:password@host`. A password may contain `@` and `/`.
+fn mask_credentials(word: &str) -> String {
+    if let Some((scheme, rest)) = word.split_once("://")
+        && let Some((credentials, host)) = rest.rsplit_once('@')
+        && credentials.contains(':')
+    {
+        return format!("{scheme}://{MASK}@{host}");
+    }
+    word.to_owned()
 }
 
 #[cfg(test)]

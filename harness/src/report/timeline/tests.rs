@@ -26,7 +26,7 @@ fn timeline(dir: &TempDir, events: &[Event], model: Model, findings: &[Finding])
     let path = dir.path().join("history.jsonl");
     fs::copy(write_history(events), &path).expect("a history");
     let history = History::read(&path, &[]).expect("a history");
-    Timeline::new(&history, model, findings, None).expect("readable logs")
+    Timeline::new(&history, model, findings, None, &[])
 }
 
 #[test]
@@ -81,14 +81,67 @@ fn jepsens_faults_get_their_nodes_and_links_without_times() {
         {:process 0 :type :invoke :f :read :value nil :node "alpha"}
         {:process :nemesis :type :info :f :start :value [:isolated {"alpha" #{"beta"}}]}
         {:process :nemesis :type :info :f :stop :value :network-healed}
-        {:process :nemesis :type :info :f :kill :value {"alpha" :killed}}"#;
+        {:process :nemesis :type :info :f :kill :value {"alpha" :killed}}
+        {:process :nemesis :type :info :f :pause :value {"n1" ["stopped" "ok" "n2"]}}
+        {:process :nemesis :type :info :f :other :value {"n1" ["ok"] "targets" ["n2"]}}
+        {:process 1 :type :invoke :f :read :value nil :node "beta"}"#;
     let file = tempfile::NamedTempFile::with_suffix(".edn").expect("a file");
     fs::write(&file, history).expect("a history");
     let history = History::read(file.path(), &[]).expect("a history");
-    let timeline = Timeline::new(&history, Model::Registers, &[], None).expect("no logs");
+    let timeline = Timeline::new(&history, Model::Registers, &[], None, &[]);
     let faults = serde_json::to_value(&timeline.faults).expect("JSON");
     assert_eq!(faults[0]["links"], json!([["beta", "alpha"]]));
     assert_eq!([&faults[0]["from"], &faults[0]["to"]], [1, 2]);
     assert_eq!(faults[1]["nodes"], json!(["alpha"]));
+    assert_eq!([&faults[2]["links"], &faults[3]["links"]], [&json!([]); 2]);
+    assert_eq!(Vec::from_iter(&timeline.nodes), ["alpha", "beta", "n1", "n2"]);
     assert_eq!(timeline.time(1), "event 1");
+}
+
+#[test]
+fn miss_that_began_before_the_last_sighting_is_no_proof() {
+    let reads = [json!([]), json!([7]), json!([])].map(|result| ("read", result));
+    let mut events = events([("add", json!(7))].into_iter().chain(reads));
+    // The first read is another client's, and completes after the second.
+    events[3].process = Process::Client(1);
+    events[4].process = Process::Client(1);
+    events[4..7].rotate_left(1);
+    let lost = Finding { proof: Proof::Missing, ..Finding::new("lost", Anchor::Item("7".into())) };
+    let dir = tempfile::tempdir().expect("a directory");
+    assert_eq!(timeline(&dir, &events, Model::Set, &[lost]).anomalies[0].operations, [1, 7]);
+}
+
+#[test]
+fn keys_with_a_long_common_prefix_stay_apart() {
+    let events = events(["a", "b"].map(|end| ("write", json!(["k".repeat(MAX_TEXT) + end, 1]))));
+    let dir = tempfile::tempdir().expect("a directory");
+    let finding = Finding::new("violation", Anchor::Invocation(3));
+    let timeline = timeline(&dir, &events, Model::Registers, &[finding]);
+    let [anomalous, other] = &timeline.keys[..] else { panic!("not two keys") };
+    assert_ne!(anomalous.name, other.name);
+    assert_eq!(anomalous.name, timeline.anomalies[0].key_name);
+}
+
+#[test]
+fn only_the_readable_output_of_nodes_is_embedded_and_without_passwords() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let logs = dir.path().join("nodes");
+    fs::create_dir(&logs).expect("a directory");
+    let mut times = "noon\n1\t1\tn2.log\n".to_owned();
+    for name in ["n1.log", "n1-adapter.log", "n1-commands.log", "faults.log"] {
+        fs::write(logs.join(name), "at redis://ann:p@ss/word@n2:6379 via hunter2\n")
+            .expect("a log");
+        times += &format!("1\t1\t{name}\n");
+    }
+    fs::write(logs.join("log-times.tsv"), times).expect("times");
+    let path = dir.path().join("history.jsonl");
+    fs::copy(write_history(&events([])), &path).expect("a history");
+    let history = History::read(&path, &[]).expect("a history");
+    let prefix = ["sshpass", "-phunter2"].map(str::to_owned).into();
+    let host = Host::remote(String::new(), prefix, String::new());
+
+    let logs = Timeline::new(&history, Model::Set, &[], None, &[host]).logs;
+    let [log] = &logs.files[..] else { panic!("not one log") };
+    assert_eq!(log.lines, [(1, "at redis://***@n2:6379 via ***".to_owned())]);
+    assert_eq!(logs.unreadable, ["n2.log"]);
 }

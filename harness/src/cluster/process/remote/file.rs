@@ -49,6 +49,11 @@ impl Hosts {
         Self::parse(&cartwheel_text::read_toml(path)?)
     }
 
+    /// Returns the hosts without their addresses.
+    pub(crate) fn to_vec(&self) -> Vec<Host> {
+        self.0.iter().map(|(host, _)| host.clone()).collect()
+    }
+
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
         let file: File = toml::from_str(text).map_err(|error| without_values(text, &error))?;
         let count = file.host.len();
