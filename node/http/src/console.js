@@ -138,6 +138,10 @@ function showVerdict() {
     verdict = `no answer from ${Object.keys(faults).filter(isStopped).join(", ")}`;
   }
   if (isStale(clusterAge)) verdict = NO_ANSWER;
+  const names = [...Object.keys(faults), ...foreignNodes()];
+  if (names.length && names.every(name => faults[name] === "kill")) {
+    verdict = "All nodes are killed. Press Heal all to restart them.";
+  }
   byId("verdict").className = verdict.startsWith("healthy") ? "good" : "bad";
   show(byId("verdict"), new Text(verdict));
 }
@@ -357,8 +361,14 @@ function replicaTable(watched, copies) {
   return html("table", {}, html("tr", {}, ...columns.map(heading)), ...copies.map(row));
 }
 
+/** Returns the copies of a key. What a node answered before it was stopped no longer counts. */
+function currentCopies({ found }) {
+  return found.copies.map(copy => isStopped(copy.name) && !copy.why
+    ? { name: copy.name, is_owner: copy.is_owner, why: "no answer" } : copy);
+}
+
 function showCopies() {
-  const { copies } = lookup.found;
+  const copies = currentCopies(lookup);
   const note = html("p", { class: "note" }, summarize(copies));
   show(byId("copies"), replicaTable(lookup, copies), note);
 }
@@ -391,7 +401,7 @@ function sides() {
 }
 
 function showStory() {
-  const copyOf = name => story.found.copies.find(copy => copy.name === name)
+  const copyOf = name => currentCopies(story).find(copy => copy.name === name)
     ?? { name, why: isDown(name) && "no answer" };
   const [left, right] = sides().map(side => side.map(copyOf));
   const { next, text } = narrate(joinClocks(left), joinClocks(right));
@@ -433,7 +443,7 @@ function narrate(left, right) {
   }
   if (split) {
     // Nodes that do not answer take their clocks with them, but the versions stay concurrent.
-    const isComplete = story.found.copies.every(copy => copy.clock);
+    const isComplete = currentCopies(story).every(copy => copy.clock);
     if (isLeftAhead && isRightAhead) story.diverged = [left, right];
     else if (isComplete) story.diverged = null;
     if (story.diverged) {
@@ -527,10 +537,11 @@ function chart(title, series) {
     svg("line", { x1: left, x2: right, y1: y(value), y2: y(value) }),
     svg("text", { x: left - 6, y: y(value), "text-anchor": "end", class: "soft" }, compact(value)),
   ]);
+  const end = isStale(clusterAge) ? "last" : "now";
   const xAxis = [span, span * 2 / 3, span / 3, 0].flatMap(age => [
     svg("line", { x1: x(age), x2: x(age), y1: top, y2: bottom + 4 }),
     svg("text", { x: x(age), y: bottom + 13, "text-anchor": "middle", class: "soft" },
-      age ? `−${age} s` : "now"),
+      age ? `−${age} s` : end),
   ]);
   const shading = outages().flatMap(({ outage, from, to }) => {
     const start = x(last.time - from);
@@ -683,7 +694,6 @@ async function updateCluster() {
   if (!clusterAge.hasFailed) {
     cluster = body;
     addSample();
-    showCharts();
     showBuckets();
   }
   showCluster();
@@ -694,6 +704,8 @@ async function updateCluster() {
  * Returns the reason if there are none to show.
  */
 async function updateCopies(watched) {
+  // A browser resolves these path segments, even if they are escaped.
+  if ([".", ".."].includes(watched.key)) return 'A browser cannot request the keys "." and "..".';
   const path = [watched.bucket, watched.key].map(encodeURIComponent).join("/");
   const request = watched.request = {};
   const { status, body } = await getFromAllSides(`/v1/copies/${path}`, "copies");
@@ -752,6 +764,7 @@ function showCluster() {
   byId("add-item").disabled = !(cluster && lookup?.found && isCart(lookup));
   if (!cluster) return;
   showRing();
+  showCharts();
   if (lookup?.found) showCopies();
   if (story.found) showStory();
 }

@@ -71,11 +71,21 @@ async function tableOfNodesIsLegibleAtEveryWidth() {
 }
 
 async function anyCartCanBeFilled() {
+  await lookUp("..");
+  await see("A browser cannot request the keys");
   await lookUp("a/b <i>");
   await see("No replica stores this key.");
   await add("<b>jam</b>", "");
   await see("All replicas are identical.");
   assert.equal(await page.locator("#copies").getByText("1 × <b>jam</b>").count(), 3);
+}
+
+async function copyOfAPausedOwnerIsNotCurrent() {
+  const [owner] = await ownersOf(encodeURIComponent("a/b <i>"));
+  await press(`Pause ${owner}`);
+  await nodeRow(owner).getByText("paused").waitFor();
+  assert((await page.locator("#copies").innerText()).includes(`${owner} cannot be read.`));
+  await healAll();
 }
 
 async function nodeThatIsPausedInMidRequestFreezesNothing() {
@@ -102,6 +112,7 @@ async function unansweredRequestsTimeOutAndTheirDataLooksStale() {
     await page.locator(`#${id}[data-stale^="Stale: last updated"]`).waitFor();
   }
   await nodeRow("n3").getByText("unknown").waitFor();
+  assert.equal(await page.locator("#charts").getByText("now", { exact: true }).count(), 0);
   // The requests that hang stay unanswered, so only a timeout can end them.
   await page.route("**/v1/**", route => route.continue());
   await staleSections.first().waitFor({ state: "detached" });
@@ -135,7 +146,7 @@ async function mergeIsNotClaimedWithoutOwners() {
 async function deadClusterIsHealedAfterAReload() {
   for (const node of NODES) await inject(node, "kill");
   assert.equal((await page.reload())?.status(), 200);
-  await see("The cluster does not answer");
+  await see("All nodes are killed. Press Heal all");
   await nodeRow("n5").getByText("killed").waitFor();
   await healAll();
 }
@@ -189,6 +200,7 @@ try {
   for (const test of [
     tableOfNodesIsLegibleAtEveryWidth,
     anyCartCanBeFilled,
+    copyOfAPausedOwnerIsNotCurrent,
     nodeThatIsPausedInMidRequestFreezesNothing,
     unansweredRequestsTimeOutAndTheirDataLooksStale,
     cutOffNodesAnswerButAreNotConnected,
