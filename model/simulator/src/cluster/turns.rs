@@ -131,8 +131,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the longest time of each stage of a prefetch. Slow reads are a fault, since they make
-    /// a shard shed requests, so they pause with the adversary.
+    /// Returns the longest time of each stage of a prefetch. Slow reads are a fault, since they
+    /// make a shard shed requests, so they pause with the adversary.
     fn max_prefetch_us(&self) -> u64 {
         if self.is_adversary_paused { 0 } else { self.settings.driver.prefetch_us() }
     }
