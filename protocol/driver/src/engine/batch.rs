@@ -101,3 +101,22 @@ impl IntoIterator for Batch {
         self.writes.into_iter().map(|(key, (value, _))| (key, value))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_has_the_last_write_of_each_key_in_key_order() {
+        let mut batch = Batch::new();
+        batch.write("b".into(), Some("first".into()));
+        batch.write("a".into(), Some("removed".into()));
+        batch.write("b".into(), Some("last".into()));
+        batch.write("a".into(), None);
+
+        let expected = [("a".into(), None), ("b".into(), Some("last".into()))];
+        assert_eq!(batch.bytes(), "ablast".len());
+        assert!(batch.iter().eq(expected.iter().map(|(key, value)| (key, value.as_ref()))));
+        assert!(batch.into_iter().eq(expected));
+    }
+}

@@ -9,6 +9,8 @@ mod batch;
 pub mod checksum;
 mod chunks;
 #[cfg(test)]
+mod fault_tests;
+#[cfg(test)]
 pub(crate) mod testing;
 mod values;
 

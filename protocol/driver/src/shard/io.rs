@@ -72,7 +72,7 @@ pub enum Dropped {
 
 /// The environment of a [`Shard`](super::Shard). Only [`Io::step`] and [`Io::flush`] may block.
 ///
-/// The provided methods describe a node with ample memory and no throttle.
+/// The provided methods describe a node that never stops, with ample memory and no throttle.
 pub trait Io {
     /// The handle for replying to a client.
     type Client;
@@ -127,18 +127,16 @@ pub trait Io {
     }
 
     /// Counts a dropped message.
-    fn note_dropped(&mut self, _what: Dropped) {}
+    fn note_dropped(&mut self, what: Dropped);
 
     /// Learns how long a peer's write for a client took from its arrival to its fsync.
     fn note_copy_latency(&mut self, _took: Duration) {}
 
     /// Learns the shard's memory usage, whenever that may have changed.
-    fn note_usage(&mut self, _usage: Usage) {}
+    fn note_usage(&mut self, usage: Usage);
 
     /// Returns whether the node has the memory to start another request.
-    fn has_room(&self) -> bool {
-        true
-    }
+    fn has_room(&self) -> bool;
 
     /// Returns the memory that is left for the waiting and running requests of all shards.
     fn free_bytes(&self) -> usize {
@@ -151,7 +149,5 @@ pub trait Io {
     }
 
     /// Returns the pause that follows a page for a peer.
-    fn page_pause(&mut self) -> Duration {
-        Duration::ZERO
-    }
+    fn page_pause(&mut self) -> Duration;
 }

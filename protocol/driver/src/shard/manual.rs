@@ -16,7 +16,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::{Event, Io, Shard, Usage};
+use super::{Dropped, Event, Io, Shard, Usage};
 use crate::{
     Limits,
     commit::{Commit, ShardId, commit_round},
@@ -42,7 +42,11 @@ pub(super) struct Queues<E> {
     pub(super) inbox: VecDeque<Event<u64>>,
     pub(super) abandoned: BTreeSet<u64>,
     pub(super) page_pause: Duration,
+    pub(super) has_room: bool,
+    /// The number of steps after which the shard must stop.
+    pub(super) steps_left: u64,
     pub(super) usage: Usage,
+    pub(super) dropped: Vec<Dropped>,
     pub(super) commits: Vec<Commit>,
     pub(super) prefetches: VecDeque<RecordKey>,
     pub(super) replies: Vec<(u64, Response)>,
@@ -62,7 +66,10 @@ impl<E: Reader> ManualShard<E> {
             inbox: VecDeque::new(),
             abandoned: BTreeSet::new(),
             page_pause: Duration::ZERO,
+            has_room: true,
+            steps_left: u64::MAX,
             usage: Usage::default(),
+            dropped: Vec::new(),
             commits: Vec::new(),
             prefetches: VecDeque::new(),
             replies: Vec::new(),
@@ -177,6 +184,7 @@ impl<E: Reader> Io for Queues<E> {
         input: Input,
         effects: &mut Vec<Effect>,
     ) -> usize {
+        self.steps_left -= 1;
         let mut records = storage.over(&self.engine);
         replica.step(&mut records, input, effects);
         records.read_bytes()
@@ -200,6 +208,18 @@ impl<E: Reader> Io for Queues<E> {
 
     fn prefetch(&mut self, key: RecordKey) {
         self.prefetches.push_back(key);
+    }
+
+    fn must_stop(&self) -> bool {
+        self.steps_left == 0
+    }
+
+    fn note_dropped(&mut self, what: Dropped) {
+        self.dropped.push(what);
+    }
+
+    fn has_room(&self) -> bool {
+        self.has_room
     }
 
     fn note_usage(&mut self, usage: Usage) {

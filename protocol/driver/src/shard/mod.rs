@@ -344,18 +344,16 @@ impl<C> Shard<C> {
 
     /// Reports the fsyncs of the steps up to `durable` to the core, and returns their number.
     fn complete_syncs(&mut self, io: &mut impl Io<Client = C>, durable: u64) -> usize {
-        let mut steps = 0;
-        while self.pending_syncs.front().is_some_and(|sync| sync.step <= durable) {
-            let Some(PendingSync { token, since, .. }) = self.pending_syncs.pop_front() else {
-                break;
-            };
+        let done = self.pending_syncs.partition_point(|sync| sync.step <= durable);
+        for _ in 0..done {
+            let PendingSync { token, since, .. } =
+                self.pending_syncs.pop_front().expect("it was counted");
             if let Some(since) = since {
                 io.note_copy_latency(self.now.saturating_sub(since));
             }
             self.step(io, Input::Synced(token));
-            steps += 1;
         }
-        steps
+        done
     }
 
     fn step(&mut self, io: &mut impl Io<Client = C>, input: Input) {

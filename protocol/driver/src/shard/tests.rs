@@ -317,3 +317,42 @@ fn page_rewrites_the_base_of_a_cached_cart_and_a_client_does_not() {
     }
     assert_eq!(bases, 1);
 }
+
+#[test]
+fn stopping_shard_leaves_the_rest_of_a_batch() {
+    let mut node = node(1, &view(3));
+    let messages = ["a", "b"].map(|cart| messages_of(cart, Operation::Get).remove(0)).into();
+    node.io.inbox.push_back(Event::Messages { from: NodeId(2), messages, at: Duration::ZERO });
+    node.io.steps_left = 1;
+    node.turn();
+    assert_eq!(node.sent().len(), 1);
+    assert_eq!(node.shard.into_replica().id(), NodeId(1));
+}
+
+#[test]
+fn request_is_refused_without_memory_and_otherwise_waits_for_its_fsync() {
+    let mut node = node(1, &view(1));
+    node.sync();
+    node.io.has_room = false;
+    let client = node.request(Request { quorum: Some(1), ..add(1, 1) });
+    assert_eq!(node.take_response(client), Some(Response::Refused(Refusal::Overloaded)));
+    assert_eq!((node.shard.unsynced(), node.shard.storage().clock_entries()), (0, 0));
+
+    node.io.has_room = true;
+    node.request(Request { quorum: Some(1), ..add(1, 1) });
+    assert_eq!((node.shard.unsynced(), node.shard.storage().clock_entries()), (1, 1));
+    node.sync();
+    assert_eq!(node.shard.unsynced(), 0);
+}
+
+#[test]
+fn full_page_queue_counts_what_it_drops() {
+    let (_, request) = node(2, &joint_view()).sent().remove(0);
+    let mut source = node(1, &joint_view());
+    source.shard.page_queue.pause(STALL);
+    (0..257).for_each(|peer| source.deliver(NodeId(100 + peer), request.clone()));
+    while !source.io.inbox.is_empty() {
+        source.turn();
+    }
+    assert_eq!(source.io.dropped, [Dropped::Page]);
+}

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 use cartwheel_protocol::{
     Timer,
     bucket::BucketName,
-    id::{AddId, Incarnation, NodeId},
+    id::{AddId, Incarnation, NodeId, PutId},
     key::Key,
     object::{self, Addition, Object},
     record::HintTargets,
@@ -471,4 +471,16 @@ fn io_error_in_a_base_stops_the_node() {
     // A scan gets the head from a range, so its first read is that of the base.
     shard.engine.0.fails.set(true);
     scan(&shard.records());
+}
+
+/// No client writes such an object, but a merge never refuses one.
+#[test]
+fn value_among_additions_counts_towards_the_size_of_a_cart() {
+    let (dot, _) = item(3, 8);
+    let value = object::Value { put_id: PutId(1), time_us: 0, bytes: vec![0; 2 << 10].into() };
+    let mixed = record(vec![item(0, 8), (dot, object::Entry::Value(value))], Vec::new());
+    let mut shard = Fixture::new(TestEngine::default(), HEAD_VERSION);
+    assert_eq!(shard.write(0, Some(mixed.clone())).writes.len(), 2);
+    shard.sync();
+    assert_eq!(scan(&shard.records()), [(key(0), Stored::Found(mixed))]);
 }

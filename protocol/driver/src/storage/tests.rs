@@ -272,3 +272,31 @@ fn next_own_returns_the_shards_next_partition() {
         }
     }
 }
+
+#[test]
+fn scan_skips_a_row_whose_key_is_malformed() {
+    let engine = broken(None, None);
+    let start = engine_key(&RecordKey::start_of(Partition(1)));
+    engine.memory.set(&[&start[..5], b"\xff"].concat(), Some("row".into()));
+    assert_eq!(found(&engine, 10), found(&broken(None, None), 10));
+}
+
+#[test]
+fn write_repairs_a_row_whose_entry_is_malformed() {
+    let engine = TestEngine::default();
+    let entry = [&[0], &engine_key(&key(1, "k"))[..]].concat();
+    engine.0.entries.borrow_mut().insert(entry, "\x07".into());
+    let mut storage = storage(1, 0);
+    assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Corrupt);
+    storage.over(&engine).write(key(1, "k"), Some(record(1)));
+    commit(&engine, &mut storage);
+    assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Found(record(1)));
+}
+
+#[test]
+#[should_panic(expected = "the store cannot be read: the store's disk failed")]
+fn write_that_cannot_read_what_it_replaces_stops_the_node() {
+    let engine = TestEngine::default();
+    engine.0.fails.set(true);
+    storage(1, 0).over(&engine).write(key(1, "k"), Some(record(1)));
+}

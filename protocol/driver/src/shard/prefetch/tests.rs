@@ -6,12 +6,15 @@ use cartwheel_protocol::{
     key::Key,
     object::Addition,
     record::{Record, Storage, Stored},
-    request::{Operation, Request},
+    request::{Operation, Refusal, Request, Response},
     view::ViewId,
 };
 
 use super::*;
-use crate::shard::tests::{Node, messages_of, node, view};
+use crate::shard::{
+    Dropped,
+    tests::{Node, messages_of, node, view},
+};
 
 const TIMEOUT_MS: u32 = 5_000;
 const MAX_READS: usize = 32;
@@ -157,4 +160,19 @@ fn key_is_not_read_for_expired_and_abandoned_requests() {
     shard.0.advance(Duration::from_millis(1));
     assert_eq!(shard.start_reads().len(), 2);
     assert_eq!((shard.prefetcher().count, shard.0.io.prefetches.len()), (0, 0));
+}
+
+#[test]
+fn shed_request_is_refused_and_shed_message_is_counted() {
+    let mut shard = Fixture::new();
+    assert!(shard.0.shard.is_prefetching());
+    shard.offer(&key(0), 1);
+    shard.0.advance(Duration::from_millis(1));
+    shard.0.turn();
+    assert_eq!(shard.0.take_response(1), Some(Response::Refused(Refusal::Overloaded)));
+
+    shard.0.shard.prefetcher.limits.max_waiting_inputs = 0;
+    shard.0.deliver(NodeId(2), messages_of("read", Operation::Get).remove(0));
+    shard.0.turn();
+    assert_eq!(shard.0.io.dropped, [Dropped::Message]);
 }
