@@ -357,8 +357,13 @@ fn ca_is_rotated_without_a_restart_or_a_failed_request() {
     // The guide's pause, in which every dialler reloads its files and reconnects.
     thread::sleep(Duration::from_secs(2));
     for (node, new_files) in &nodes {
+        // A probe that is connected during the reload would be closed, and appear in the log.
+        let log = || fs::read_to_string(&node.log).expect("a log");
+        let reloads = || log().matches("reloaded the certificate files").count();
+        let before = reloads();
         copy("ca.crt", new_files, &node.tls);
-        eventually("the node rejects the old CA", || !accepts(node, &old_admin));
+        eventually("the node reloads its CA", || reloads() > before);
+        assert!(!accepts(node, &old_admin));
         assert_writable(&new_admin);
     }
 
