@@ -213,8 +213,8 @@ fn delta_of(
 }
 
 /// Returns the newest id that a cart refuses unless it knows it, because it may have forgotten its
-/// cancellation (C1). A cart that is full of ids from the future would refuse every addition, so its
-/// floor stays behind the cluster's time.
+/// cancellation (C1). A cart that is full of ids from the future would refuse every addition, so
+/// its floor stays behind the cluster's time.
 fn floor_of(env: &Env<'_>, cart: &Object, policy: MergePolicy) -> Option<AddId> {
     mutant!(DisplacedIdAccepted, return None);
     let floor = cart.displaced(policy)?;
