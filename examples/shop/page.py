@@ -187,7 +187,7 @@ def row(form, line):
     name = title(line)
     is_syncing = any(addition["from_session"] for addition in line["additions"])
     update = f"""<input type="number" name="quantity" value="{line["quantity"]}" min="0"
-        max="{MAX_QUANTITY}" required aria-label="Quantity of {name}">
+        max="{MAX_QUANTITY}" required autocomplete="off" aria-label="Quantity of {name}">
         <button aria-label="Update {name}">Update</button>"""
     remove = f'<button class="link" aria-label="Remove {name}">Remove</button>'
     # A change names the ids that this page shows, so it spares whatever is added later.
