@@ -20,7 +20,6 @@ mod results;
 mod search;
 
 pub use operations::{Moment, Operation, Outcome};
-pub use pass::FileCheck;
 pub use results::{Results, Violation};
 
 use self::{operations::Counts, pass::Pass};
@@ -46,7 +45,7 @@ pub fn check(events: &[Event]) -> Results {
 /// If the file cannot be read, the verdict is unknown. If it is truncated, the operations that
 /// are open at its end have an unknown outcome, and the verdict is invalid or unknown.
 pub fn check_file(file: impl Into<HistoryFile>, initial: &Value) -> Results {
-    FileCheck::new(&file.into(), initial).finish()
+    pass::check_file(&file.into(), initial, |_| true).unwrap_or_else(Results::unreadable)
 }
 
 /// A convention of other checkers, under which an invalid history would be linearizable.
@@ -68,8 +67,7 @@ pub fn excusing_convention(
 ) -> Option<Convention> {
     let Violation { operation, context, .. } = results.violations.first()?;
     let is_linearizable = |initial: &Value, is_checked: fn(&Operation) -> bool| {
-        FileCheck::of_selected(file, initial, is_checked)
-            .try_finish()
+        pass::check_file(file, initial, is_checked)
             .is_ok_and(|results| results.violations.is_empty() && results.undecided_keys.is_empty())
     };
     if is_nil_read(operation) {

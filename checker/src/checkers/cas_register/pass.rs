@@ -11,14 +11,6 @@ use crate::{
     verdict::Verdict,
 };
 
-/// A check of a history file that is in progress. It iterates over the events as it checks them,
-/// so that a caller who needs them too does not have to parse the file again.
-pub struct FileCheck {
-    events: Events,
-    /// The error is why the history cannot be judged.
-    pass: Result<Pass, String>,
-}
-
 /// The state of the pass.
 #[derive(Debug)]
 pub(super) struct Pass {
@@ -41,51 +33,15 @@ struct Unreadable {
     is_truncated: bool,
 }
 
-impl FileCheck {
-    /// Starts [`check_file`](super::check_file) with these arguments.
-    pub fn new(file: &HistoryFile, initial: &Value) -> Self {
-        Self::of_selected(file, initial, |_| true)
-    }
-
-    /// Starts a check of the operations that `is_checked` selects.
-    pub(super) fn of_selected(
-        file: &HistoryFile,
-        initial: &Value,
-        is_checked: fn(&Operation) -> bool,
-    ) -> Self {
-        match file.events().map(Counts::of).and_then(|counts| Ok((counts, file.events()?))) {
-            Ok((counts, events)) => Self { events, pass: Pass::new(counts, initial, is_checked) },
-            Err(error) => {
-                let pass = Err(error.to_string());
-                Self { events: Box::new(std::iter::once(Err(error))), pass }
-            }
-        }
-    }
-
-    /// Checks the remaining events, and returns the results.
-    pub fn finish(self) -> Results {
-        self.try_finish().unwrap_or_else(Results::unreadable)
-    }
-
-    /// Does the same as [`Self::finish`], but fails if the history cannot be judged.
-    pub(super) fn try_finish(mut self) -> Result<Results, String> {
-        while self.pass.is_ok() && self.next().is_some() {}
-        self.pass?.finish()
-    }
-}
-
-impl Iterator for FileCheck {
-    type Item = Result<Event, ReadError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let event = self.events.next();
-        if let (Some(event), Ok(pass)) = (&event, &mut self.pass)
-            && let Err(why) = pass.observe(event.as_ref())
-        {
-            self.pass = Err(why);
-        }
-        event
-    }
+/// Checks the operations of a file that `is_checked` selects. Fails with the reason why the history
+/// cannot be judged.
+pub(super) fn check_file(
+    file: &HistoryFile,
+    initial: &Value,
+    is_checked: fn(&Operation) -> bool,
+) -> Result<Results, String> {
+    let events = || file.events().map_err(|error| error.to_string());
+    Pass::new(Counts::of(events()?), initial, is_checked)?.run(events()?)
 }
 
 impl Pass {
@@ -107,6 +63,12 @@ impl Pass {
             is_checked,
             position: 0,
         })
+    }
+
+    /// Checks the events of a file, and returns the results.
+    fn run(mut self, mut events: Events) -> Result<Results, String> {
+        events.try_for_each(|event| self.observe(event.as_ref()))?;
+        self.finish()
     }
 
     /// Takes the next event, or the error that ends the events. Fails if the event is malformed.
@@ -154,5 +116,32 @@ impl Unreadable {
     fn new(error: &ReadError) -> Self {
         let is_truncated = matches!(error, ReadError::Truncated { .. });
         Self { message: error.to_string(), is_truncated }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn events_that_are_appended_after_the_count_are_ignored() {
+        let operation = |f: &str, value: u8| {
+            let fields = format!(r#""process":0,"f":"{f}","key":"k","value":{value}"#);
+            let event = |kind| format!(r#"{{"type":"{kind}",{fields}}}"#);
+            format!("{}\n{}\n", event("invoke"), event("ok"))
+        };
+        let path = tempfile::NamedTempFile::new().expect("a file");
+        let file = HistoryFile::from(path.path());
+        let events = || file.events().expect("a history");
+        let valid = operation("write", 1) + &operation("read", 1);
+        fs::write(&path, &valid).expect("a history");
+        let pass = Pass::new(Counts::of(events()), &Value::Nil, |_| true).expect("a pass");
+        fs::write(&path, valid + &operation("read", 2)).expect("a history");
+
+        assert_eq!(pass.run(events()).expect("results").valid, Verdict::Valid);
+        let whole = check_file(&file, &Value::Nil, |_| true).expect("results");
+        assert_eq!(whole.valid, Verdict::Invalid);
     }
 }

@@ -7,7 +7,7 @@ use cartwheel_checker::{
     EventType::{self, Fail, Info, Invoke, Ok},
     HistoryWriter, Value,
     Verdict::{self, Invalid, Unknown, Valid},
-    cas_register::{self, CONDITION_FAILED, FileCheck, Outcome, Request, Results},
+    cas_register::{self, CONDITION_FAILED, Outcome, Request, Results},
     write_edn,
 };
 
@@ -330,20 +330,6 @@ fn both_file_formats_give_the_same_results() {
         std::fs::write(&file, &bytes[..bytes.len() - 5]).expect("a truncated history");
         assert_eq!(check().valid, Unknown);
     }
-}
-
-#[test]
-fn a_check_of_a_file_yields_its_events_and_ignores_what_is_appended() {
-    let events = events(&sequence(&[(write(1), OK), (read(1), OK), (read(2), OK)]));
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    let mut writer = HistoryWriter::new(file.as_file());
-    events[..4].iter().for_each(|event| writer.append(event).expect("an event"));
-    let mut check = FileCheck::new(&file.path().into(), &Value::Nil);
-    events[4..].iter().for_each(|event| writer.append(event).expect("an event"));
-
-    assert_eq!(check.by_ref().map(|event| event.expect("an event")).collect::<Vec<_>>(), events);
-    assert_eq!(check.finish().valid, Valid);
-    assert_eq!(cas_register::check_file(&file, &Value::Nil).valid, Invalid);
 }
 
 #[test]
