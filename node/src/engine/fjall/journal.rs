@@ -19,6 +19,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use cartwheel_driver::engine::Writes;
 use rustix::{
     fs::{SeekFrom, seek},
     io::Errno,
@@ -64,6 +65,15 @@ impl Tail {
     pub(super) fn rewrite(self) -> io::Result<()> {
         rewrite::part(&self.journal, self.bytes)
     }
+}
+
+/// Returns an upper bound on the size of the batch with these writes and their commit marks.
+pub(super) fn max_batch_bytes(writes: &Writes) -> usize {
+    const MARK_BYTES: usize = ITEM.1 + 17;
+    let items = writes
+        .iter()
+        .map(|(key, value)| ITEM.1 + key.len() + value.as_ref().map_or(0, |value| value.len()));
+    START.1 + items.sum::<usize>() + 2 * MARK_BYTES + END.1
 }
 
 /// Lists the journals of a store, oldest first.
