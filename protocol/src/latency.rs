@@ -56,6 +56,12 @@ pub fn hedge_delay(expected: Duration, floor: Duration, timeout: Duration) -> Du
     expected.saturating_mul(2).min(MAX_HEDGE_DELAY).min(timeout / 4).max(floor)
 }
 
+/// Returns how long to wait for a response that is expected after `expected`, before a second node
+/// is asked *early*: without blaming the first. The floor is low, so the margin is twice as wide.
+pub(crate) fn early_delay(expected: Duration, floor: Duration) -> Duration {
+    expected.saturating_mul(4).max(floor)
+}
+
 /// Returns a sort key that puts near nodes first. It is zero for all that are about as near as the
 /// nearest, so that they share the load.
 pub(crate) fn distance(latency: Duration, nearest: Duration) -> Duration {

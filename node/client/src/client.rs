@@ -32,6 +32,9 @@ pub struct ClientConfig {
     /// The minimum time that a read or cart operation waits for a node before it is also sent to
     /// the next one. The wait is twice the measured response time, up to one second or a quarter of
     /// the timeout, and doubles after each round over all nodes. Defaults to 100 ms.
+    ///
+    /// Up to one request in 200 is hedged early: after four times the measured response time, but
+    /// no sooner than a tenth of this delay.
     pub hedge_delay: Duration,
     /// How long to wait for a response beyond [`Options::timeout`]. A node reports a missed quorum
     /// only when that timeout expires, and the report needs time to arrive. The measured round trip
@@ -122,6 +125,12 @@ impl Client {
     /// every few seconds.
     pub fn directory(&self) -> Option<Arc<Directory>> {
         self.routes.directory()
+    }
+
+    /// Returns how many times this client and its clones have sent a request to a further node
+    /// while they still waited for another.
+    pub fn hedges(&self) -> u64 {
+        self.routes.budget().hedges()
     }
 
     /// Fetches the layout from the cluster, updates the cache and returns it.

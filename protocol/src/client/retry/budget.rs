@@ -10,6 +10,12 @@
 //! operation and no busy one has. In an overload all nodes serve some operations, and in a stall
 //! none does. The first stalled disk that an operation meets counts as a dead node, and further
 //! ones count as busy, so that a stall of all disks at most doubles the requests.
+//!
+//! Strict operations may take only half of the tokens. They fail in a partition, however often they
+//! are retried, and must not keep a sloppy write from reaching a node that can serve it.
+//!
+//! *Early* hedges have a bucket of their own, which starts empty and refills only with successes.
+//! They therefore stay below half a percent of the requests, whatever the spread of the latencies.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -23,6 +29,8 @@ pub const MAX_TOKENS: u32 = 32;
 const TOKEN: Duration = Duration::from_millis(100);
 /// The number of successes that earn one token.
 const SUCCESSES_PER_TOKEN: u32 = 10;
+/// The number of successes that earn one early hedge.
+pub(super) const SUCCESSES_PER_EARLY_HEDGE: u32 = 200;
 /// The maximum number of operations that back off after a refusal for overload. A few callers thus
 /// outlast a shortage, whereas a burst is refused at once.
 pub(super) const MAX_BACKING_OFF: usize = 64;
@@ -32,6 +40,10 @@ pub(super) const MAX_BACKING_OFF: usize = 64;
 pub struct RetryBudget<N> {
     /// The time at which the bucket will be full again.
     full_at: Duration,
+    /// The successes that have not been spent on early hedges, for up to [`MAX_TOKENS`] of them.
+    early_credit: u32,
+    /// The number of attempts that were admitted while another of their operation was in flight.
+    hedges: u64,
     /// The time of each node's latest successful read.
     last_reads: BTreeMap<N, Duration>,
     /// The same for writes, because a node with a hung disk still serves reads.
@@ -50,6 +62,7 @@ pub(super) struct BackoffPermit(Arc<()>);
 #[derive(Debug)]
 pub(super) struct AttemptLog<N> {
     is_read: bool,
+    is_strict: bool,
     attempts: Vec<LoggedAttempt<N>>,
 }
 
@@ -80,6 +93,8 @@ impl<N> Default for RetryBudget<N> {
     fn default() -> Self {
         Self {
             full_at: Duration::ZERO,
+            early_credit: 0,
+            hedges: 0,
             last_reads: BTreeMap::new(),
             last_writes: BTreeMap::new(),
             last_outages: BTreeMap::new(),
@@ -89,6 +104,11 @@ impl<N> Default for RetryBudget<N> {
 }
 
 impl<N: Clone + Ord> RetryBudget<N> {
+    /// Returns how many requests have been hedged, early or not.
+    pub fn hedges(&self) -> u64 {
+        self.hedges
+    }
+
     /// Returns whether an operation may make an attempt at `node` now, and if so logs it. A node
     /// counts as serving if it has had a success within the operation's `hedge_delay`.
     pub(super) fn admit(
@@ -101,12 +121,23 @@ impl<N: Clone + Ord> RetryBudget<N> {
         let has_token = !self.is_failover(log, node, now.saturating_sub(hedge_delay));
         if has_token {
             let full_at = self.full_at.max(now) + TOKEN;
-            if full_at > now + TOKEN * MAX_TOKENS {
+            let max_tokens = if log.is_strict { MAX_TOKENS / 2 } else { MAX_TOKENS };
+            if full_at > now + TOKEN * max_tokens {
                 return false;
             }
             self.full_at = full_at;
         }
-        log.attempts.push(LoggedAttempt { node: node.clone(), has_token, end: None });
+        self.log_attempt(log, node, has_token);
+        true
+    }
+
+    /// Returns whether an operation may make an early hedge at `node`, and if so logs it.
+    pub(super) fn admit_early(&mut self, log: &mut AttemptLog<N>, node: &N) -> bool {
+        let Some(left) = self.early_credit.checked_sub(SUCCESSES_PER_EARLY_HEDGE) else {
+            return false;
+        };
+        self.early_credit = left;
+        self.log_attempt(log, node, false);
         true
     }
 
@@ -130,6 +161,8 @@ impl<N: Clone + Ord> RetryBudget<N> {
         match end {
             AttemptEnd::Served => {
                 self.full_at = self.full_at.saturating_sub(token + TOKEN / SUCCESSES_PER_TOKEN);
+                self.early_credit =
+                    (self.early_credit + 1).min(MAX_TOKENS * SUCCESSES_PER_EARLY_HEDGE);
                 let last = if log.is_read { &mut self.last_reads } else { &mut self.last_writes };
                 last.insert(node, now);
             }
@@ -157,6 +190,11 @@ impl<N: Clone + Ord> RetryBudget<N> {
         (Arc::strong_count(&self.permits.0) <= MAX_BACKING_OFF).then(|| self.permits.clone())
     }
 
+    fn log_attempt(&mut self, log: &mut AttemptLog<N>, node: &N, has_token: bool) {
+        self.hedges += u64::from(log.attempts.iter().any(|earlier| earlier.end.is_none()));
+        log.attempts.push(LoggedAttempt { node: node.clone(), has_token, end: None });
+    }
+
     fn is_failover(&self, log: &AttemptLog<N>, to: &N, since: Duration) -> bool {
         let last = if log.is_read { &self.last_reads } else { &self.last_writes };
         let is_serving = |node: &N| last.get(node).is_some_and(|at| *at > since);
@@ -170,7 +208,11 @@ impl<N: Clone + Ord> RetryBudget<N> {
 impl<N> AttemptLog<N> {
     /// Starts the log of an operation.
     pub(super) fn new(request: &Request) -> Self {
-        Self { is_read: request.operation.is_read(), attempts: Vec::new() }
+        Self {
+            is_read: request.operation.is_read(),
+            is_strict: request.strict,
+            attempts: Vec::new(),
+        }
     }
 
     /// Returns whether a node has refused the operation for overload.
@@ -205,7 +247,7 @@ mod tests {
 
     /// Starts a write at `node`.
     fn write(budget: &mut RetryBudget<u8>, node: u8) -> AttemptLog<u8> {
-        let mut log = AttemptLog { is_read: false, attempts: Vec::new() };
+        let mut log = AttemptLog { is_read: false, is_strict: false, attempts: Vec::new() };
         assert!(budget.admit(&mut log, &node, DELAY, NOW), "a first attempt is free");
         log
     }
@@ -222,6 +264,17 @@ mod tests {
             u32::from(budget.admit(&mut log, &2, DELAY, now))
         };
         (0..100).map(hedge).sum()
+    }
+
+    #[test]
+    fn strict_operations_leave_tokens_for_sloppy_ones() {
+        let mut budget = RetryBudget::default();
+        let hedge = |_: &u32| {
+            let mut log = AttemptLog { is_strict: true, ..write(&mut budget, 1) };
+            budget.admit(&mut log, &2, DELAY, NOW)
+        };
+        assert_eq!((0..100).filter(hedge).count() as u32, MAX_TOKENS / 2);
+        assert_eq!(hedges(&mut budget, NOW), MAX_TOKENS / 2);
     }
 
     fn empty() -> RetryBudget<u8> {

@@ -10,6 +10,9 @@
 //! arriving, because two large responses would share the link. A register write is sent to one node
 //! at a time, and fails over only if it definitely was not started (F1).
 //!
+//! The first hedge goes out *early* if a response takes four times as long as usual, long before
+//! its node counts as failed. A paused node thus costs a caller about 10 ms.
+//!
 //! Hedges and retries draw on the client's [`RetryBudget`]. An operation that finds it empty backs
 //! off, and so does one that has asked every node. If it was refused for overload and many such
 //! operations wait already, it fails instead (O3).

@@ -3,7 +3,10 @@
 use alloc::{sync::Arc, vec, vec::Vec};
 use core::{cell::RefCell, ops::DerefMut, time::Duration};
 
-use super::{budget::MAX_BACKING_OFF, *};
+use super::{
+    budget::{MAX_BACKING_OFF, SUCCESSES_PER_EARLY_HEDGE},
+    *,
+};
 use crate::{
     bucket::BucketName,
     id::PutId,
@@ -18,6 +21,10 @@ const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
 #[derive(Default)]
 struct Client {
     budget: RefCell<RetryBudget<u8>>,
+    /// The usual response time.
+    expected: Duration,
+    /// The nodes that were marked as failed.
+    failed: RefCell<Vec<u8>>,
 }
 
 impl Routing for Client {
@@ -36,7 +43,7 @@ impl Routing for Client {
     }
 
     fn expected(&self, _: &u8, _: &Operation) -> Expected {
-        Expected::default()
+        Expected { response: self.expected, ..Expected::default() }
     }
 
     fn generation(&self, _: &u8) -> u64 {
@@ -47,7 +54,9 @@ impl Routing for Client {
         0
     }
 
-    fn mark_failed(&self, _: &u8, _: &str) {}
+    fn mark_failed(&self, node: &u8, _: &str) {
+        self.failed.borrow_mut().push(*node);
+    }
 
     fn mark_ok(&self, _: &u8) {}
 
@@ -203,4 +212,52 @@ fn only_so_many_overloaded_operations_back_off() {
     assert_eq!(waiting.len(), MAX_BACKING_OFF);
     waiting.pop();
     assert!(back_off().is_some(), "a dropped operation frees its place");
+}
+
+/// Runs a change whose first node answers after `took_ms`, and any other at once. Returns when it
+/// has ended, in milliseconds.
+fn time_change(client: &Client, took_ms: u64) -> u128 {
+    let answers_at = Duration::from_millis(took_ms);
+    let mut attempts = begin(change());
+    let mut now = Duration::ZERO;
+    let mut first = None;
+    loop {
+        match attempts.poll(client, now, || 0.5) {
+            Next::Send(Attempt { id, node: 1, .. }) => first = Some(id),
+            Next::Send(Attempt { id, .. }) => {
+                attempts.record(client, id, Reply::Answered(WRITTEN), now);
+            }
+            Next::Wait(Some(until)) if until < answers_at => now = until,
+            Next::Wait(_) => {
+                now = answers_at;
+                let id = first.expect("an attempt is running");
+                attempts.record(client, id, Reply::Answered(WRITTEN), now);
+            }
+            Next::Done(_) => return now.as_millis(),
+        }
+    }
+}
+
+#[test]
+fn early_hedge_follows_the_response_time_and_blames_no_node() {
+    for (expected_ms, early_ms) in [(1, 10), (5, 20), (30, 100)] {
+        let client = Client { expected: Duration::from_millis(expected_ms), ..Client::default() };
+        for _ in 0..SUCCESSES_PER_EARLY_HEDGE {
+            assert_eq!(time_change(&client, 1), 1);
+        }
+        assert_eq!(time_change(&client, 1_000), early_ms);
+        assert_eq!(client.failed.borrow().is_empty(), early_ms < HEDGE_DELAY.as_millis());
+
+        assert_eq!(time_change(&client, 1_000), HEDGE_DELAY.as_millis(), "no early hedge is left");
+        assert_eq!(client.failed.borrow().last(), Some(&1));
+        assert_eq!(client.budget().hedges(), 2);
+    }
+}
+
+#[test]
+fn early_hedges_stay_rare_even_if_every_response_is_late() {
+    let client = Client::default();
+    let requests = 10 * SUCCESSES_PER_EARLY_HEDGE;
+    let hedged = (0..requests).filter(|_| time_change(&client, 50) < 50).count();
+    assert_eq!((hedged, client.budget().hedges()), (9, 9));
 }
