@@ -28,6 +28,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::NodeWideCounter, "non-owner-coordinator", Property::AcknowledgedIsDurable),
     caught(Mutant::ReplicateOnlyNewEntry, "siblings", Property::AcksMatchDisk),
     caught(Mutant::MergeDeltaAlone, "large-object", Property::QuiescentReplicasAgree),
+    caught(Mutant::DigestNotCompared, "digest-read", Property::ResponsesMatchStorage),
     caught(Mutant::ChangeIgnoresGaps, "delta-gap", Property::AcksMatchDisk),
     caught(Mutant::ChangeOmitsKnownAddition, "delta-batch", Property::AcksMatchDisk),
     caught(Mutant::ChangeOmitsCancellations, "delta-retry", Property::QuiescentReplicasAgree),

@@ -1,9 +1,10 @@
 //! Buckets: namespaces that set the replication factor, quorums and data type of their keys.
 
-use alloc::{format, string::String, sync::Arc, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 use core::{fmt, num::NonZeroU32, time::Duration};
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
+use smol_str::SmolStr;
 
 /// The reserved bucket, in which restores decide their outcome. Every cluster has it from its
 /// bootstrap. It cannot be created or deleted, and only its spread can change. It is closed to
@@ -12,7 +13,7 @@ pub const SYSTEM_BUCKET: &str = "system";
 
 /// A bucket's name: 1 to 64 bytes of `a-z`, `0-9`, `-` and `_`.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct BucketName(Arc<str>);
+pub struct BucketName(SmolStr);
 
 /// The data type of a bucket's keys.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -119,7 +120,7 @@ impl BucketName {
     pub fn new(name: &str) -> Option<Self> {
         let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_".contains(&b);
         let valid = !name.is_empty() && name.len() <= Self::MAX_LEN && name.bytes().all(allowed);
-        valid.then(|| Self(Arc::from(name)))
+        valid.then(|| Self(name.into()))
     }
 
     /// Parses a bucket name that a user has given.
@@ -142,7 +143,7 @@ impl BucketName {
 
     /// Returns a lower bound that sorts before every valid name.
     pub(crate) fn least() -> Self {
-        Self(Arc::from(""))
+        Self(SmolStr::default())
     }
 }
 
@@ -209,7 +210,7 @@ impl Bucket {
 
     /// The buckets that every cluster has: `default` (register) and `carts` (cart), n=3 r=2 w=2.
     pub fn built_in() -> Vec<Self> {
-        let named = |name: &str, kind| Self::new(BucketName(Arc::from(name)), kind, 3);
+        let named = |name: &str, kind| Self::new(BucketName(name.into()), kind, 3);
         Vec::from([named("carts", Kind::Cart), named("default", Kind::Register)])
     }
 

@@ -123,6 +123,9 @@ pub struct Config {
     pub max_object_bytes: usize,
     /// Size in bytes from which an object is *large*: reads, and writes of a register, use deltas.
     pub large_object_bytes: usize,
+    /// Size in bytes from which a read of an object that is not large compares digests, so that an
+    /// equal replica is not sent.
+    pub digest_read_bytes: usize,
     /// Minimum expected throughput for reading, sending and storing objects, in bytes per second.
     /// It extends `fallback_after_ms` in proportion to the object's size.
     pub object_bytes_per_s: u32,
@@ -189,6 +192,7 @@ impl Config {
             max_replied: 4_096,
             max_object_bytes: 128 << 20,
             large_object_bytes: 64 << 10,
+            digest_read_bytes: 512,
             object_bytes_per_s: 16 << 20,
             max_running_shared: 4,
             max_running_bytes: 2 << 20,
@@ -221,6 +225,7 @@ impl Config {
             "max-replied" => Some(&mut self.max_replied),
             "max-object-bytes" => Some(&mut self.max_object_bytes),
             "large-object-bytes" => Some(&mut self.large_object_bytes),
+            "digest-read-bytes" => Some(&mut self.digest_read_bytes),
             "max-running-shared" => Some(&mut self.max_running_shared),
             "max-running-bytes" => Some(&mut self.max_running_bytes),
             "max-waiting" => Some(&mut self.max_waiting),

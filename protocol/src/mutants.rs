@@ -82,6 +82,8 @@ mutants! {
     ReplicateOnlyNewEntry = "replicate-only-new-entry" of "V3",
     /// A replica merges a delta as if it were the whole object.
     MergeDeltaAlone = "merge-delta-alone" of "V3",
+    /// A replica tells a digest read that its copy is equal, without comparing it.
+    DigestNotCompared = "digest-not-compared" of "V3",
     /// A put drops every local entry, regardless of its context.
     PutOverwritesLocal = "put-overwrites-local" of "V4",
     /// A cart operation joins the client's context into `seen`.

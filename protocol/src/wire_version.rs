@@ -3,9 +3,11 @@
 
 use core::fmt;
 
-/// The version that introduced every encoding, message and command of this crate. The numbers 1
-/// and 2 were never released, and are refused.
+/// The version that introduced every encoding and command of this crate, and most of its messages.
+/// The numbers 1 and 2 were never released, and are refused.
 pub const BASE_VERSION: u8 = 3;
+/// The version that introduced digest reads.
+pub(crate) const DIGEST_READ_VERSION: u8 = 5;
 
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -27,8 +29,8 @@ pub struct DisjointFormats {
 
 impl Formats {
     /// The versions that this build supports, on the wire and on disk. Version 4 changes only how a
-    /// node stores large carts.
-    pub const SUPPORTED: Self = Self { oldest: 3, newest: 4 };
+    /// node stores large carts, and version 5 adds the messages of digest reads.
+    pub const SUPPORTED: Self = Self { oldest: 3, newest: 5 };
 
     /// Returns the highest format in both ranges.
     ///

@@ -39,9 +39,10 @@ const INCREMENTED_BUDGETS: [&str; 14] = [
 /// The further events of a corruption with its repair, which no single budget allows.
 const REPAIRED_CORRUPTION: [(&str, u32); 3] = [("corrupt", 1), ("recover", 2), ("view-bump", 1)];
 /// Settings and limits that few presets have.
-const SETTINGS: [&str; 9] = [
+const SETTINGS: [&str; 10] = [
     "no-reduction=all",
     "large-object-bytes=1",
+    "digest-read-bytes=1",
     "eager-bytes=1",
     "slow-disks=yes",
     "trees=yes",

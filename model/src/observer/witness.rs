@@ -30,6 +30,8 @@ pub enum Witness {
     OfferRepeated,
     /// A new owner listed a digest in its request for a page.
     DigestListed,
+    /// A replica told a digest read that its copy is equal.
+    DigestEqual,
     /// An owner merged a cart's change, and so needed no whole object.
     ChangeMerged,
     /// An owner asked for the whole object, because it lacked the base of a cart's change.
@@ -164,7 +166,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 75] = [
+    pub const ALL: [Self; 76] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -175,6 +177,7 @@ impl Witness {
         Self::DigestHeld,
         Self::OfferRepeated,
         Self::DigestListed,
+        Self::DigestEqual,
         Self::ChangeMerged,
         Self::BaseLacked,
         Self::ChangeFenced,
@@ -255,6 +258,7 @@ impl Witness {
             Self::DigestHeld => "a digest alone is acknowledged",
             Self::OfferRepeated => "an offer is retransmitted",
             Self::DigestListed => "a new owner lists a digest",
+            Self::DigestEqual => "a read finds an equal digest",
             Self::ChangeMerged => "an owner merges a cart's change",
             Self::BaseLacked => "an owner lacks the base of a cart's change",
             Self::ChangeFenced => "a reap round fences a cart's change",
@@ -356,6 +360,7 @@ impl Witness {
             (Content::Offers(_), Input::Message { .. }) => Some(Self::ObjectWanted),
             (Content::Offers(_), Input::Timeout(Timer::Transfer(_))) => Some(Self::OfferRepeated),
             (Content::Known([_, ..]), _) => Some(Self::DigestListed),
+            (Content::CopyDigest(_), _) => Some(Self::DigestEqual),
             (_, _) => None,
         }
     }

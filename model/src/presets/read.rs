@@ -294,7 +294,8 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           read-all-one-in max-siblings max-cart-entries max-loss-requests \
                           tree-page reap-page max-marks repair-parallel max-pending max-replied \
                           max-object-bytes large-object-bytes page-bytes key-owners slow-clock \
-                          no-reduction session eager-bytes node-config idle drawn voters without";
+                          no-reduction session eager-bytes node-config idle drawn voters without \
+                          digest-read-bytes";
 
 /// Returns the error for a key that is among neither the `keys` nor the `budgets` of a model.
 fn unknown(key: &str, keys: &str, budgets: &[Budget]) -> ErrorMessage {

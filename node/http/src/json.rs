@@ -78,7 +78,9 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
 impl From<Vec<u8>> for ShownBytes {
     /// JSON needs six bytes for most control characters, so a value with one is not sent as text.
     fn from(bytes: Vec<u8>) -> Self {
-        if bytes.iter().any(|byte| *byte < b' ' && !b"\t\n\r".contains(byte)) {
+        let is_control = |byte: &u8| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r');
+        // Unlike `any`, a fold has no early exit, and is vectorized.
+        if bytes.iter().fold(false, |found, byte| found | is_control(byte)) {
             return Self::Base64(bytes);
         }
         String::from_utf8(bytes).map_or_else(|error| Self::Base64(error.into_bytes()), Self::Text)

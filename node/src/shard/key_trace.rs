@@ -22,7 +22,7 @@ use std::{
 use cartwheel_protocol::{
     Input,
     key::{Partition, RecordKey},
-    object::Entry,
+    object::{Digest, Entry, Object},
     record::{Record, Storage, Stored},
     vector_clock::Dot,
 };
@@ -68,6 +68,10 @@ impl<S: Storage> Storage for Traced<'_, S> {
         limit: usize,
     ) -> Vec<(RecordKey, Stored)> {
         self.storage.scan(from, until, limit)
+    }
+
+    fn digest(&self, key: &RecordKey, object: &Object) -> Digest {
+        self.storage.digest(key, object)
     }
 }
 

@@ -45,13 +45,19 @@ struct Buffer(Vec<u8>);
 impl Flavor for Buffer {
     type Output = Vec<u8>;
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         self.0.push(byte);
         Ok(())
     }
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
+        // Most varints have one byte, which is not worth a call of `memcpy`.
+        match bytes {
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
         Ok(())
     }
 
@@ -113,13 +119,14 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         deserialize_i32 => visit_i32,
         deserialize_i64 => visit_i64,
         deserialize_i128 => visit_i128,
+        deserialize_f64 => visit_f64,
         deserialize_str => visit_borrowed_str,
         deserialize_string => visit_borrowed_str,
         deserialize_bytes => visit_borrowed_bytes,
     }
 
     serde::forward_to_deserialize_any! {
-        f32 f64 char byte_buf unit unit_struct map identifier ignored_any
+        f32 char byte_buf unit unit_struct map identifier ignored_any
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {

@@ -89,7 +89,8 @@ fn delta_size_hint(body: &DeltaBody) -> usize {
         DeltaBody::Change { key, change, .. } => {
             key.name.len() + 20 * change.base.len() + change.written.size_hint()
         }
-        DeltaBody::PutLacks { key, .. } => key.name.len(),
+        DeltaBody::PutLacks { key, .. } | DeltaBody::GetIfDifferent { key, .. } => key.name.len(),
+        DeltaBody::GetEqual { .. } => 0,
     }
 }
 

@@ -53,6 +53,8 @@ pub enum Content<'a> {
     Read(&'a Key),
     /// Claims that this is the sender's intact copy; `None` if it has no record.
     Copy(Option<Carried<'a>>),
+    /// Claims that the sender's intact copy has this digest.
+    CopyDigest(Digest),
     /// Requests a catch-up page, and claims that the sender has the objects with these digests.
     Known(&'a [Digest]),
     /// Claims that these are all of the sender's records in a range of keys, except for those that
@@ -92,7 +94,9 @@ impl Message {
             Body::Sync { known, .. } => Content::Known(known),
             Body::Get { key, .. }
             | Body::Recover { key, .. }
-            | Body::Delta(DeltaBody::Get { key, .. }) => Content::Read(key),
+            | Body::Delta(DeltaBody::Get { key, .. } | DeltaBody::GetIfDifferent { key, .. }) => {
+                Content::Read(key)
+            }
             Body::RecoverOk { corrupt: true, .. } => return None,
             Body::RecoverOk { object, .. } => Content::Copy(Some(object.into())),
             Body::GetOk { result, .. } => match result {
@@ -101,6 +105,7 @@ impl Message {
                 ReadResult::Corrupt => return None,
             },
             Body::Delta(DeltaBody::GetOk { delta, .. }) => Content::Copy(Some(delta.into())),
+            Body::Delta(DeltaBody::GetEqual { digest, .. }) => Content::CopyDigest(*digest),
             Body::SyncPage { n, after, objects, next, .. } => {
                 Content::Page { n: *n, after: after.as_ref(), until: next.as_ref(), objects }
             }
@@ -113,8 +118,12 @@ impl Message {
     pub fn read_id(&self) -> Option<RequestId> {
         let (Body::Get { request, .. }
         | Body::GetOk { request, .. }
-        | Body::Delta(DeltaBody::Get { request, .. } | DeltaBody::GetOk { request, .. })) =
-            self.body
+        | Body::Delta(
+            DeltaBody::Get { request, .. }
+            | DeltaBody::GetOk { request, .. }
+            | DeltaBody::GetIfDifferent { request, .. }
+            | DeltaBody::GetEqual { request, .. },
+        )) = self.body
         else {
             return None;
         };

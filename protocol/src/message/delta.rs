@@ -1,5 +1,6 @@
-//! Delta messages, which carry only part of an object: a cart's change (`PutChange`), or the
-//! entries of a large object that the receiver has not seen (`GetUnseen`, `PutUnseen` and so on).
+//! Delta messages, which carry only part of an object: a cart's change (`PutChange`), the
+//! entries of a large object that the receiver has not seen (`GetUnseen`, `PutUnseen` and so on),
+//! or a digest (`GetIfDifferent`, `GetEqual`).
 
 use core::fmt;
 
@@ -9,7 +10,7 @@ use super::{Body, Priority};
 use crate::{
     id::{NodeId, RequestId},
     key::Key,
-    versions::{change::Change, delta::Delta, vector_clock::VersionVector},
+    versions::{change::Change, delta::Delta, object::Digest, vector_clock::VersionVector},
 };
 
 /// The bodies of delta messages. Each has a counterpart in [`Body`] that carries the whole object.
@@ -27,6 +28,10 @@ pub(crate) enum DeltaBody {
     Repair { key: Key, delta: Delta },
     /// Replicates a write of a cart as its change, to fill the slot of the owner `slot`.
     Change { request: RequestId, slot: NodeId, key: Key, change: Change },
+    /// Requests the receiver's replica of `key`, unless it has this digest.
+    GetIfDifferent { request: RequestId, key: Key, digest: Digest },
+    /// The replica's object is the one with this digest.
+    GetEqual { request: RequestId, digest: Digest },
 }
 
 impl DeltaBody {
@@ -36,17 +41,20 @@ impl DeltaBody {
             | Self::Put { key, .. }
             | Self::Change { key, .. }
             | Self::PutLacks { key, .. }
-            | Self::Repair { key, .. } => Some(key),
-            Self::GetOk { .. } => None,
+            | Self::Repair { key, .. }
+            | Self::GetIfDifferent { key, .. } => Some(key),
+            Self::GetOk { .. } | Self::GetEqual { .. } => None,
         }
     }
 
     pub(super) fn is_response(&self) -> bool {
         match self {
-            Self::GetOk { .. } | Self::PutLacks { .. } => true,
-            Self::Get { .. } | Self::Put { .. } | Self::Change { .. } | Self::Repair { .. } => {
-                false
-            }
+            Self::GetOk { .. } | Self::PutLacks { .. } | Self::GetEqual { .. } => true,
+            Self::Get { .. }
+            | Self::GetIfDifferent { .. }
+            | Self::Put { .. }
+            | Self::Change { .. }
+            | Self::Repair { .. } => false,
         }
     }
 
@@ -55,7 +63,9 @@ impl DeltaBody {
             Self::GetOk { .. } | Self::Put { .. } | Self::Change { .. } | Self::Repair { .. } => {
                 true
             }
-            Self::Get { .. } | Self::PutLacks { .. } => false,
+            // It stands for the object, so the same fences apply (T1).
+            Self::GetEqual { .. } => true,
+            Self::Get { .. } | Self::GetIfDifferent { .. } | Self::PutLacks { .. } => false,
         }
     }
 
@@ -65,7 +75,9 @@ impl DeltaBody {
             | Self::GetOk { .. }
             | Self::Put { .. }
             | Self::Change { .. }
-            | Self::PutLacks { .. } => Priority::Request,
+            | Self::PutLacks { .. }
+            | Self::GetIfDifferent { .. }
+            | Self::GetEqual { .. } => Priority::Request,
             Self::Repair { .. } => Priority::Background,
         }
     }
@@ -94,6 +106,10 @@ impl fmt::Display for DeltaBody {
             Self::Change { request, slot, key, change } => {
                 write!(f, "PutChange {key} {request} for {slot} {change}")
             }
+            Self::GetIfDifferent { request, key, digest } => {
+                write!(f, "GetIfDifferent {key} {request} from {digest}")
+            }
+            Self::GetEqual { request, digest } => write!(f, "GetEqual {request} {digest}"),
         }
     }
 }

@@ -2,10 +2,10 @@
 //! wire versions.
 
 use super::{Body, DeltaBody, Message};
-use crate::wire_version::BASE_VERSION;
+use crate::wire_version::{BASE_VERSION, DIGEST_READ_VERSION};
 
 /// The names of all message kinds, as printed in traces.
-pub const MESSAGE_KINDS: [&str; 27] = [
+pub const MESSAGE_KINDS: [&str; 29] = [
     "Put",
     "PutOk",
     "Get",
@@ -33,6 +33,8 @@ pub const MESSAGE_KINDS: [&str; 27] = [
     "PutLacks",
     "RepairUnseen",
     "PutChange",
+    "GetIfDifferent",
+    "GetEqual",
 ];
 
 impl Message {
@@ -66,6 +68,8 @@ impl Message {
             Body::Delta(DeltaBody::PutLacks { .. }) => 24,
             Body::Delta(DeltaBody::Repair { .. }) => 25,
             Body::Delta(DeltaBody::Change { .. }) => 26,
+            Body::Delta(DeltaBody::GetIfDifferent { .. }) => 27,
+            Body::Delta(DeltaBody::GetEqual { .. }) => 28,
         }
     }
 }
@@ -75,6 +79,9 @@ impl Body {
     /// least this version (U1). That includes a response, whose request may come from a newer view.
     pub(crate) fn wire_version(&self) -> u8 {
         match self {
+            Self::Delta(DeltaBody::GetIfDifferent { .. } | DeltaBody::GetEqual { .. }) => {
+                DIGEST_READ_VERSION
+            }
             Self::Put { .. }
             | Self::PutOk { .. }
             | Self::Get { .. }

@@ -307,8 +307,11 @@ impl Message {
 
     /// Returns whether the message asks for a record on behalf of a client's read.
     pub fn is_read(&self) -> bool {
-        matches!(&self.body, Body::Get { .. } | Body::Delta(DeltaBody::Get { .. }))
-            || matches!(&self.body, Body::Forward { asked, .. } if asked.operation.is_read())
+        matches!(
+            &self.body,
+            Body::Get { .. }
+                | Body::Delta(DeltaBody::Get { .. } | DeltaBody::GetIfDifferent { .. })
+        ) || matches!(&self.body, Body::Forward { asked, .. } if asked.operation.is_read())
     }
 
     /// Returns the client request that the message belongs to, or `None` for background work and
@@ -320,8 +323,12 @@ impl Message {
         | Body::GetOk { request, .. }
         | Body::Forward { request, .. }
         | Body::ForwardOk { request, .. }
-        | Body::Delta(DeltaBody::Change { request, .. } | DeltaBody::PutLacks { request, .. })) =
-            self.body
+        | Body::Delta(
+            DeltaBody::Change { request, .. }
+            | DeltaBody::PutLacks { request, .. }
+            | DeltaBody::GetIfDifferent { request, .. }
+            | DeltaBody::GetEqual { request, .. },
+        )) = self.body
         else {
             return None;
         };

@@ -36,6 +36,7 @@ use crate::{
     },
     ring::view::View,
     versions::{delta::Delta, object::Digest},
+    wire_version::DIGEST_READ_VERSION,
 };
 
 /// Mutable references to a replica's subsystems, each of which owns its state.
@@ -438,6 +439,21 @@ impl Concerns<'_> {
             }
             DeltaBody::GetOk { request, delta } => {
                 self.in_flight.get_delta_ok(env, from, request, &delta);
+            }
+            DeltaBody::GetIfDifferent { request, key, digest } => {
+                let key = placed(key);
+                let result = own_copy::read_result(env, &key);
+                let is_equal = matches!(&result, ReadResult::Found(own) if env.storage.digest(&key, own) == digest);
+                mutant!(DigestNotCompared, let is_equal = matches!(result, ReadResult::Found(_)));
+                let body = if is_equal && env.view.wire_version() >= DIGEST_READ_VERSION {
+                    DeltaBody::GetEqual { request, digest }.into()
+                } else {
+                    Body::GetOk { request, result }
+                };
+                env.send(node, partition, body);
+            }
+            DeltaBody::GetEqual { request, digest } => {
+                self.in_flight.get_equal(env, from, request, digest);
             }
             DeltaBody::Repair { key, delta } => {
                 // If the delta's base is missing, the record has since been corrupted or lost, and

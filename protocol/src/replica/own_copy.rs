@@ -16,6 +16,7 @@ use crate::{
     id::NodeId,
     invariants::{debug_invariant, invariant},
     key::RecordKey,
+    merkle::Sum,
     message::ReadResult,
     record::{Record, Stored},
     replica::{
@@ -25,7 +26,12 @@ use crate::{
         step::{Effect, Report, Timer},
     },
     requests::request::{Refusal, Response},
-    versions::{change::Change, delta::Delta, object::Object, vector_clock::Dot},
+    versions::{
+        change::Change,
+        delta::Delta,
+        object::Object,
+        vector_clock::{Dot, VersionVector},
+    },
 };
 
 /// The local record as read earlier in this step; empty if there was none.
@@ -96,6 +102,19 @@ pub(crate) fn merge(
     object: &Object,
     slot: Option<NodeId>,
 ) -> Merged {
+    merge_into(env, key, read, object, &VersionVector::default(), slot)
+}
+
+/// Like [`merge`], into the record that `own` returns, for an object that omits the entries which
+/// `base` covers.
+fn merge_into(
+    env: &mut Env<'_>,
+    key: &RecordKey,
+    own: impl FnOnce(&mut Env<'_>, &RecordKey) -> Stored,
+    object: &Object,
+    base: &VersionVector,
+    slot: Option<NodeId>,
+) -> Merged {
     let Some(bucket) = env.bucket(key) else { return Merged::UnknownBucket };
     let is_deleted = bucket.is_deleted();
     mutant!(DeletedBucketMerges, let is_deleted = false);
@@ -103,11 +122,11 @@ pub(crate) fn merge(
         return Merged::Held;
     }
 
-    let record = match read(env, key) {
+    let record = match own(env, key) {
         Stored::Absent | Stored::Corrupt => Record::default(),
         Stored::Found(record) => record,
     };
-    let merged = record.object.merge(object, env.merge_policy(bucket));
+    let merged = record.object.merge_beyond(object, base, env.merge_policy(bucket));
     if !admission::has_space_for_merge(env.space, &key.key, &record.object, &merged) {
         return Merged::NoSpace;
     }
@@ -151,9 +170,10 @@ pub(crate) fn merge_change(
     change: &Change,
     slot: NodeId,
 ) -> Option<Merged> {
-    let ReadResult::Found(own) = read_result(env, key) else { return None };
-    let object = change.restore(&own)?;
-    Some(merge(env, key, &object, Some(slot)))
+    let Stored::Found(own @ Record { corrupt: None, .. }) = read(env, key) else { return None };
+    let object = change.object_for(&own.object)?;
+    // A second read could find the record corrupt, and so without the base.
+    Some(merge_into(env, key, |_, _| Stored::Found(own), &object, &change.base, Some(slot)))
 }
 
 /// Stores the result of a write or merge, with its hint targets. `own` is the write's dot if this
@@ -197,22 +217,28 @@ pub(crate) fn write(env: &mut Env<'_>, key: &RecordKey, before: &Object, record:
     };
     let record = record.filter(|record| !holds_nothing(record));
 
-    if let Some(bucket) = env.bucket(key) {
-        let after = record.as_ref().map(|record| &record.object);
-        let depth = env.config.tree_depth;
-        debug_invariant!(
-            env.owns(key, bucket)
-                || record.as_ref().is_none_or(|record| record
-                    .hint_targets
-                    .as_ref()
-                    .is_some_and(|targets| targets.view == env.view.id())),
-            "a non-owner writes only hints of its current view (H1)"
-        );
-        env.trees.update(key, bucket.n, depth, before, after);
-    }
+    let bucket = env.bucket(key);
+    debug_invariant!(
+        bucket.is_none_or(|bucket| env.owns(key, bucket))
+            || record.as_ref().is_none_or(|record| record
+                .hint_targets
+                .as_ref()
+                .is_some_and(|targets| targets.view == env.view.id())),
+        "a non-owner writes only hints of its current view (H1)"
+    );
+
+    // Each sum is taken while its object is the stored one, so that the storage can remember it.
+    let after = record.as_ref().map(|record| record.object.clone());
+    let counted = bucket.filter(|of| after.as_ref() != Some(before) && env.trees.counts(key, of.n));
+    let replaced = counted.map(|bucket| (bucket.n, Sum::of(env.storage, key, before)));
 
     hint_index::update(env, key, record.as_ref());
     env.storage.write(key.clone(), record);
+
+    if let Some((n, before)) = replaced {
+        let after = after.map_or_else(Sum::default, |after| Sum::of(env.storage, key, &after));
+        env.trees.update(key, n, env.config.tree_depth, before, after);
+    }
 }
 
 /// Replaces a corrupt record with a corruption mark, or removes it if this node is not an owner.

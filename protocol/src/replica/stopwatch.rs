@@ -52,7 +52,9 @@ impl Stopwatch {
     pub fn sent(&mut self, to: NodeId, message: &Message, now: Duration) {
         let (Body::Get { request, .. }
         | Body::Put { request, .. }
-        | Body::Delta(DeltaBody::Change { request, .. })) = message.body
+        | Body::Delta(
+            DeltaBody::Change { request, .. } | DeltaBody::GetIfDifferent { request, .. },
+        )) = message.body
         else {
             return;
         };
@@ -68,7 +70,9 @@ impl Stopwatch {
     pub fn received(&mut self, from: NodeId, message: &Message, now: Duration) -> Option<Input> {
         let (Body::GetOk { request, .. }
         | Body::PutOk { request, .. }
-        | Body::Delta(DeltaBody::PutLacks { request, .. })) = message.body
+        | Body::Delta(
+            DeltaBody::PutLacks { request, .. } | DeltaBody::GetEqual { request, .. },
+        )) = message.body
         else {
             return None;
         };
@@ -77,7 +81,7 @@ impl Stopwatch {
         let (_, sent) = peer.timed[access].take_if(|(timed, _)| *timed == request)?;
         let took = now.saturating_sub(sent);
         // A request for the whole object has waited for no fsync. That object is timed instead.
-        if took < LOST_AFTER && !matches!(message.body, Body::Delta(_)) {
+        if took < LOST_AFTER && !matches!(message.body, Body::Delta(DeltaBody::PutLacks { .. })) {
             peer.samples[access].record(took);
             // Reads avoid a peer that seems distant, so let its writes correct that.
             peer.samples[Access::Read as usize].record_if_shorter(took);
@@ -108,6 +112,5 @@ impl Peer {
 }
 
 fn access(message: &Message) -> Access {
-    let is_read = matches!(message.body, Body::Get { .. } | Body::GetOk { .. });
-    if is_read { Access::Read } else { Access::Write }
+    if message.read_id().is_some() { Access::Read } else { Access::Write }
 }

@@ -120,7 +120,7 @@ fn slow_fsyncs_raise_the_delay_of_writes_while_they_last() {
     let mut node = Node::new(0, [1; 3]);
     assert_eq!([1; 8].map(|took| node.write(1, took)), [50; 8]);
     assert_eq!([80; 4].map(|took| node.write(1, took)), [50, 50, 50, 160]);
-    assert_eq!(node.start(Operation::Get).fallback_ms, 50);
+    assert_eq!(node.start(Operation::Get).owner_wait_ms, 150);
     assert_eq!([1; 7].map(|took| node.write(1, took))[6], 50);
 }
 
@@ -128,7 +128,7 @@ fn slow_fsyncs_raise_the_delay_of_writes_while_they_last() {
 fn one_write_corrects_a_slow_handshake() {
     let mut node = Node::new(0, [200; 3]);
     node.write(1, 2);
-    assert_eq!(node.start(Operation::Get).fallback_ms, 50);
+    assert_eq!(node.start(Operation::Get).owner_wait_ms, 150);
     assert_eq!(node.write(1, 2), 50);
 }
 
@@ -164,6 +164,13 @@ fn asked(at: usize, round_trips_ms: [u64; 3]) -> (usize, u32) {
     let Started { sent, fallback_ms, .. } = Node::new(at, round_trips_ms).start(Operation::Get);
     assert_eq!(sent.len(), 1);
     (preference_list().iter().position(|id| *id == sent[0].0).expect("a member"), fallback_ms)
+}
+
+#[test]
+fn deferred_owner_is_queried_early_only_if_the_asked_one_is_near() {
+    for (round_trip_ms, delay_ms) in [(1, 10), (5, 20), (70, 140)] {
+        assert_eq!(asked(0, [round_trip_ms; 3]).1, delay_ms);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod backoff;
 mod barriers;
 mod cart_changes;
 mod catching_up;
+mod digest_reads;
 mod exchange_reads;
 mod handoff;
 mod idle_exchanges;

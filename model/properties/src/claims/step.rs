@@ -91,6 +91,7 @@ impl<S: Storage> Step<'_, S> {
                     Some(
                         Content::Offers(_)
                         | Content::Copy(_)
+                        | Content::CopyDigest(_)
                         | Content::Known(_)
                         | Content::Page { .. },
                     ) => {
@@ -185,20 +186,35 @@ impl<S: Storage> Step<'_, S> {
                 })
             }
             (Content::Copy(copy), Some(Content::Read(key))) => {
-                let key = place(key);
-                require(!is_corrupt(&self.storage.read(&key)), ResponsesMatchStorage, || {
-                    format!("{node} sends {message}, and its record is corrupt")
-                })?;
-                require(!self.view.is_deleted(&key.key.bucket), ResponsesMatchStorage, || {
-                    format!("{node} sends {message}, and its bucket is deleted")
-                })?;
-                self.check_copy(message, &key, copy)
+                self.check_readable(message, &place(key))?;
+                self.check_copy(message, &place(key), copy)
+            }
+            (Content::CopyDigest(digest), received) => {
+                let Some(Content::Read(key)) = received else {
+                    return require(false, ResponsesMatchStorage, mismatch);
+                };
+                self.check_readable(message, &place(key))?;
+                let stored = self.storage.read(&place(key));
+                require(object_of(&stored).digest(key) == digest, ResponsesMatchStorage, || {
+                    format!("{node} sends {message}, and its record is {stored}")
+                })
             }
             (Content::Page { n, after, until, objects }, _) => {
                 self.check_page(message, n, after, until, objects)
             }
             (Content::Write { .. } | Content::Read(_) | Content::Copy(_), _) => Ok(()),
         }
+    }
+
+    /// Checks that a record may be the response to a read.
+    fn check_readable(&self, message: &Message, key: &RecordKey) -> Result<(), Violation> {
+        let node = self.node;
+        require(!is_corrupt(&self.storage.read(key)), ResponsesMatchStorage, || {
+            format!("{node} sends {message}, and its record is corrupt")
+        })?;
+        require(!self.view.is_deleted(&key.key.bucket), ResponsesMatchStorage, || {
+            format!("{node} sends {message}, and its bucket is deleted")
+        })
     }
 
     fn owns(&self, key: &RecordKey) -> bool {

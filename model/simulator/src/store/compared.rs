@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use cartwheel_driver::storage::Records;
 use cartwheel_protocol::{
     key::{Partition, RecordKey},
-    object::Object,
+    object::{Digest, Object},
     record::{Record, Storage, Stored},
 };
 
@@ -130,5 +130,13 @@ impl Storage for Compared<'_> {
             self.mismatch.get_or_init(|| mismatch.when("in a scan"));
         }
         written
+    }
+
+    fn digest(&self, key: &RecordKey, object: &Object) -> Digest {
+        let digest = object.digest(&key.key);
+        if let Some(records) = &self.records {
+            assert_eq!(records.digest(key, object), digest, "the cached digest of {key} (R4)");
+        }
+        digest
     }
 }

@@ -8,10 +8,14 @@
 //! **Invariant (R4):** nothing here is stale. Only this shard writes its records, a write replaces
 //! or removes every cached copy, and a prefetch that a write has overtaken is discarded.
 
-use std::time::Duration;
+use std::{cell::OnceCell, time::Duration};
 
 use bytes::Bytes;
-use cartwheel_protocol::{key::RecordKey, object::Entry, record::Record};
+use cartwheel_protocol::{
+    key::RecordKey,
+    object::{Digest, Entry},
+    record::Record,
+};
 use quick_cache::{Weighter, unsync::Cache};
 
 use super::{
@@ -51,6 +55,8 @@ pub(super) struct Cached {
     pub(super) record: Option<Record>,
     /// How the record is stored in the engine.
     pub(super) rows: Rows,
+    /// The digest of the record's object, once a step has asked for it.
+    pub(super) digest: OnceCell<Digest>,
     /// Memory of the entry, which takes a pass over the record to compute.
     weight: u64,
 }
@@ -75,10 +81,10 @@ impl Weighter<RecordKey, Cached> for Size {
 
 impl Cached {
     pub(super) fn new(key: &RecordKey, record: Option<Record>, rows: Rows) -> Self {
-        let names = allocated(key.key.bucket.as_str()) + allocated(&*key.key.name);
+        let names = key.key.bucket.as_str().len() + allocated(&*key.key.name);
         let slot = size_of::<(RecordKey, Self)>() + SLOT_BYTES;
         let heap = record.as_ref().map_or(0, heap_bytes) + rows.heap_bytes();
-        Self { record, rows, weight: (slot + names + heap) as u64 }
+        Self { record, rows, digest: OnceCell::new(), weight: (slot + names + heap) as u64 }
     }
 }
 

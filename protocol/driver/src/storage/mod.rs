@@ -23,6 +23,7 @@ use cartwheel_protocol::{
     Input, Priority, format,
     key::{Partition, RecordKey},
     membership::PersistentState,
+    object::{Digest, Object},
     record::{Record, Storage, Stored},
     shard_of,
     wire_version::BASE_VERSION,
@@ -380,6 +381,16 @@ impl Storage for Records<'_> {
             next = self.decode_own(page, page_limit, &mut found);
         }
         found
+    }
+
+    fn digest(&self, key: &RecordKey, object: &Object) -> Digest {
+        let compute = || object.digest(&key.key);
+        match self.storage.cache.borrow().peek(key) {
+            Some(Cached { record: Some(record), digest, .. }) if record.object == *object => {
+                *digest.get_or_init(compute)
+            }
+            Some(_) | None => compute(),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     key::Key,
     record::HintTargets,
-    vector_clock::{Actor, Dot},
+    vector_clock::{Actor, Dot, VersionVector},
     view::ViewId,
 };
 
@@ -50,6 +50,24 @@ fn a_record_is_read_back_before_and_after_its_commit() {
     assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Found(record(5)));
     storage.over(&engine).write(key(1, "k"), None);
     assert_eq!(storage.over(&engine).read(&key(1, "k")), Stored::Absent);
+}
+
+#[test]
+fn remembered_digest_is_returned_only_for_its_own_object() {
+    let object = |counter| {
+        let seen = VersionVector::from_dots(record(counter).own);
+        Object::from_parts(seen, Vec::new(), Vec::new())
+    };
+    let engine = TestEngine::default();
+    let mut storage = storage(1, 1 << 20);
+    let mut records = storage.over(&engine);
+    let key = key(1, "k");
+    for stored in [1, 2] {
+        records.write(key.clone(), Some(Record { object: object(stored), ..Record::default() }));
+        for asked in [1, 2, 1, 2].map(object) {
+            assert_eq!(records.digest(&key, &asked), asked.digest(&key.key));
+        }
+    }
 }
 
 #[test]

@@ -142,8 +142,8 @@ impl Session {
             mutant!(SessionShowsRemoved, return false);
             self.cancels(added.add_id)
         };
-        let (hidden, mut shown): (Vec<_>, Vec<_>) =
-            cart.additions().into_iter().cloned().partition(is_hidden);
+        let mut shown: Vec<Addition> = cart.additions().into_iter().cloned().collect();
+        let hidden = shown.extract_if(.., |added| is_hidden(added)).collect();
         let missed = self.additions().filter(|added| !cart.knows(added.add_id));
         let mut from_session = Vec::new();
         for added in missed {

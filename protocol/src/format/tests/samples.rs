@@ -283,13 +283,17 @@ fn deltas() -> Vec<(&'static str, Body)> {
     let seen = VersionVector::from_dots([dot(1, 1, 3)]);
     let delta = Delta::new(&siblings(), &seen);
     let change = Change { base: seen.clone(), written: cart() };
+    // Both halves have the bits of a signalling NaN, which an encoding as floats must keep.
+    let digest = Digest(0xfff0_0000_0000_0002_7ff0_0000_0000_0001);
     let deltas = [
         ("get unseen", DeltaBody::Get { request, key: key.clone(), seen }),
         ("get unseen ok", DeltaBody::GetOk { request, delta: delta.clone() }),
         ("put unseen", DeltaBody::Put { request, slot, key: key.clone(), delta: delta.clone() }),
         ("put lacks", DeltaBody::PutLacks { request, slot, key: key.clone() }),
         ("repair unseen", DeltaBody::Repair { key: key.clone(), delta }),
-        ("put change", DeltaBody::Change { request, slot, key, change }),
+        ("put change", DeltaBody::Change { request, slot, key: key.clone(), change }),
+        ("get if different", DeltaBody::GetIfDifferent { request, key, digest }),
+        ("get equal", DeltaBody::GetEqual { request, digest }),
     ];
     deltas.map(|(name, body)| (name, body.into())).into()
 }

@@ -290,7 +290,7 @@ pub(super) fn any_delta() -> impl Strategy<Value = Body> {
     let request =
         RequestId { coordinator: Incarnation(1), caller: Incarnation(u64::MAX), number: 5 };
     let slot = NodeId(u64::MAX);
-    (any_key(), any_object(), any_seen(), 0..6).prop_map(move |(key, object, seen, kind)| {
+    (any_key(), any_object(), any_seen(), 0..8).prop_map(move |(key, object, seen, kind)| {
         let delta = Delta::new(&object, &seen);
         let body = match kind {
             0 => DeltaBody::Get { request, key, seen },
@@ -301,6 +301,8 @@ pub(super) fn any_delta() -> impl Strategy<Value = Body> {
                 let change = Change { base: seen, written: object };
                 DeltaBody::Change { request, slot, key, change }
             }
+            5 => DeltaBody::GetIfDifferent { request, digest: object.digest(&key), key },
+            6 => DeltaBody::GetEqual { request, digest: object.digest(&key) },
             _ => DeltaBody::Repair { key, delta },
         };
         body.into()

@@ -9,6 +9,7 @@
 //! deadline, or when its memory is needed. `writes.rs` and `reads.rs` have the steps between.
 
 use alloc::{
+    boxed::Box,
     collections::{BTreeMap, VecDeque},
     vec::Vec,
 };
@@ -49,8 +50,9 @@ mod writes;
 /// The puts and gets that this shard is coordinating.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct InFlight {
-    puts: BTreeMap<RequestId, (ReplyTo, Put)>,
-    gets: BTreeMap<RequestId, (ReplyTo, Get)>,
+    /// Requests are boxed, because a map moves its values whenever a neighbour comes or goes.
+    puts: BTreeMap<RequestId, (ReplyTo, Box<Put>)>,
+    gets: BTreeMap<RequestId, (ReplyTo, Box<Get>)>,
     /// The requests that have already replied to their client, oldest reply first.
     replied: VecDeque<RequestId>,
     /// The memory used by the requests' objects.

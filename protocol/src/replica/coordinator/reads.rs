@@ -5,27 +5,32 @@
 //! differ or one is late. For each owner that is suspected or does not respond in time, a sloppy
 //! read also queries a fallback. The client gets the merge of R responses, as counted by [`Get`].
 //! When the read ends, the stale owners are sent the merge of all responses.
+//!
+//! Replicas nearly always agree. Unless the object is small, a query therefore has the digest of
+//! the coordinator's copy, and only a replica that differs sends its own (a *digest read*).
 
-use alloc::vec::Vec;
-
-use smallvec::SmallVec;
+use alloc::{boxed::Box, vec::Vec};
 
 use super::{
     Candidates, InFlight,
-    timeouts::{back_off, owner_wait_ms, read_timeout_ms},
+    timeouts::{back_off, early_read_timeout_ms, owner_wait_ms, read_timeout_ms},
 };
 use crate::{
     bucket::Bucket,
     id::{NodeId, RequestId},
     message::{Body, DeltaBody, ReadResult, Sender},
     replica::{
-        coordinator::{quorum::read::Get, reply_to::Caller},
+        coordinator::{
+            quorum::read::{Get, Nodes},
+            reply_to::Caller,
+        },
         env::Env,
         own_copy,
         step::Timer,
     },
     requests::{request::Response, validate::Placement},
-    versions::delta::Delta,
+    versions::{delta::Delta, object::Digest},
+    wire_version::DIGEST_READ_VERSION,
 };
 
 impl InFlight {
@@ -53,7 +58,10 @@ impl InFlight {
             }
         }
         if !silent.is_empty() {
-            env.set_timer(Timer::Fallback(id), read_timeout_ms(env, &get));
+            let early_ms = early_read_timeout_ms(env, &get);
+            get.has_early_timer = early_ms.is_some();
+            let after_ms = early_ms.unwrap_or_else(|| read_timeout_ms(env, &get));
+            env.set_timer(Timer::Fallback(id), after_ms);
         }
 
         // Fallbacks may complete the quorum without having the data, so owners get some time to
@@ -63,7 +71,7 @@ impl InFlight {
             env.set_timer(Timer::OwnerWait(id), owner_wait_ms(env, &get, timeout_ms));
         }
 
-        self.gets.insert(id, (reply_to, get));
+        self.gets.insert(id, (reply_to, Box::new(get)));
         self.advance_get(env, id);
     }
 
@@ -91,6 +99,20 @@ impl InFlight {
     ) {
         if let Some((_, get)) = self.gets.get_mut(&id) {
             get.count_delta(from.node, delta, from.view);
+            self.advance_get(env, id);
+        }
+    }
+
+    /// Counts a peer's response that its replica has `digest`.
+    pub(crate) fn get_equal(
+        &mut self,
+        env: &mut Env<'_>,
+        from: Sender,
+        id: RequestId,
+        digest: Digest,
+    ) {
+        if let Some((_, get)) = self.gets.get_mut(&id) {
+            get.count_equal(from.node, digest, from.view);
             self.advance_get(env, id);
         }
     }
@@ -159,7 +181,15 @@ impl InFlight {
 
 /// Counts the local replica as a response to a read.
 pub(super) fn count_own_copy(env: &mut Env<'_>, get: &mut Get) {
-    get.count(env.me, own_copy::read_result(env, &get.key), env.view.id());
+    let result = own_copy::read_result(env, &get.key);
+    let compared_sizes = env.config.digest_read_bytes..env.config.large_object_bytes;
+    if let ReadResult::Found(own) = &result
+        && compared_sizes.contains(&own.size_hint())
+        && env.view.wire_version() >= DIGEST_READ_VERSION
+    {
+        get.compare_with(own, env.storage.digest(&get.key, own));
+    }
+    get.count(env.me, result, env.view.id());
 }
 
 /// Returns whether a read may initially query only a quorum of owners. The coordinator must be an
@@ -182,12 +212,8 @@ fn may_defer_owners(env: &Env<'_>, id: RequestId, get: &Get, n: u8) -> bool {
 }
 
 /// Queries the owners that have not responded, and returns them.
-pub(super) fn ask_missing_owners(
-    env: &mut Env<'_>,
-    id: RequestId,
-    get: &Get,
-) -> SmallVec<[NodeId; 4]> {
-    let silent: SmallVec<_> = get.missing_owners().filter(|owner| *owner != env.me).collect();
+pub(super) fn ask_missing_owners(env: &mut Env<'_>, id: RequestId, get: &Get) -> Nodes {
+    let silent: Nodes = get.missing_owners().filter(|owner| *owner != env.me).collect();
     for owner in &silent {
         send_get(env, *owner, id, get);
     }
@@ -211,6 +237,8 @@ fn send_get(env: &mut Env<'_>, to: NodeId, id: RequestId, get: &Get) {
     let key = get.key.key.clone();
     let body = if get.bytes() >= env.config.large_object_bytes {
         DeltaBody::Get { request, key, seen: get.seen() }.into()
+    } else if let Some(digest) = get.digest() {
+        DeltaBody::GetIfDifferent { request, key, digest }.into()
     } else {
         Body::Get { request, key }
     };
@@ -222,7 +250,13 @@ fn send_get(env: &mut Env<'_>, to: NodeId, id: RequestId, get: &Get) {
 pub(super) fn handle_timeout(env: &mut Env<'_>, id: RequestId, get: &mut Get) {
     let Some(bucket) = env.bucket(&get.key) else { return };
     let silent: Vec<NodeId> = get.missing_owners().collect();
+    let is_early = get.has_early_timer;
     let has_asked_deferred = ask_deferred_owners(env, id, get);
+    if is_early {
+        // The silent owners still have time, so nobody is suspected and no fallback is queried.
+        return;
+    }
+
     let mut has_new_fallback = false;
     for owner in silent {
         if !get.may_have_responded(env.view.id()) {

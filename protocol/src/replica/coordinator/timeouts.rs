@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use crate::{
+    latency::early_delay,
     replica::{
         coordinator::quorum::{read::Get, write::Put},
         env::Env,
@@ -14,6 +15,8 @@ use crate::{
 /// that is 150 ms: longer than a client's hedge delay, so that another coordinator gets its chance,
 /// and short enough that a hedge and a wait together stay within the paper's 300 ms.
 const OWNER_WAIT_TIMEOUTS: u32 = 3;
+/// The least time for which a read waits before it queries its deferred owners.
+const MIN_EARLY_DELAY: Duration = Duration::from_millis(10);
 
 /// Returns the response timeout of the slowest replica that a write waits for.
 pub(super) fn write_timeout_ms(env: &Env<'_>, put: &Put) -> u32 {
@@ -25,6 +28,18 @@ pub(super) fn write_timeout_ms(env: &Env<'_>, put: &Put) -> u32 {
 pub(super) fn read_timeout_ms(env: &Env<'_>, get: &Get) -> u32 {
     let awaited = get.missing_owners().chain(get.silent_fallbacks());
     response_timeout_ms(env, env.slowest(awaited, Access::Read), get.bytes())
+}
+
+/// Returns the time after which a read queries its deferred owners, if that is before any response
+/// is late. Such a query costs one message, and never makes the read degraded.
+pub(super) fn early_read_timeout_ms(env: &Env<'_>, get: &Get) -> Option<u32> {
+    if !get.has_deferred() {
+        return None;
+    }
+    let expected = env.slowest(get.missing_owners(), Access::Read);
+    let delay_ms = early_delay(expected, MIN_EARLY_DELAY).as_millis() as u32;
+    let early_ms = delay_ms.saturating_add(transfer_ms(env, get.bytes()));
+    (early_ms < read_timeout_ms(env, get)).then_some(early_ms)
 }
 
 /// Returns how long after its start a sloppy read may wait for its owners (Q4), in milliseconds.
@@ -41,9 +56,12 @@ pub(super) fn owner_wait_ms(env: &Env<'_>, get: &Get, timeout_ms: u32) -> u32 {
 /// Returns how long to wait for a replica before trying a fallback or retransmitting, in
 /// milliseconds. The timeout grows with the object's size.
 fn response_timeout_ms(env: &Env<'_>, expected: Duration, bytes: usize) -> u32 {
+    env.fallback_delay_ms(expected).saturating_add(transfer_ms(env, bytes))
+}
+
+fn transfer_ms(env: &Env<'_>, bytes: usize) -> u32 {
     let rate = u64::from(env.config.object_bytes_per_s.max(1));
-    let transfer_ms = u32::try_from(bytes as u64 * 1_000 / rate).unwrap_or(u32::MAX);
-    env.fallback_delay_ms(expected).saturating_add(transfer_ms)
+    u32::try_from(bytes as u64 * 1_000 / rate).unwrap_or(u32::MAX)
 }
 
 /// Returns the pause after a retransmission, and doubles the next one up to the configured limit.

@@ -5,7 +5,7 @@
 //! respond in time, a sloppy write also goes to a fallback, which stores it as a hint. The client
 //! gets its reply when W copies are durable, as counted by [`Put`].
 
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 
 use super::{
     Candidates, InFlight,
@@ -60,7 +60,7 @@ impl InFlight {
             env.set_timer(Timer::Fallback(id), write_timeout_ms(env, &put));
         }
 
-        self.puts.insert(id, (reply_to, put));
+        self.puts.insert(id, (reply_to, Box::new(put)));
         self.advance_put(env, id);
     }
 

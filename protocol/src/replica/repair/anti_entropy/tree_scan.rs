@@ -9,6 +9,7 @@ use alloc::collections::BTreeSet;
 
 use crate::{
     key::Partition,
+    merkle::Sum,
     merkle::TreeId,
     record::Stored,
     replica::{
@@ -60,7 +61,9 @@ pub(crate) fn scan_page(env: &mut Env<'_>) {
         env.trees.pass_below(owners, key.partition);
         let n = env.view.bucket(&key.key.bucket).map(|bucket| bucket.n);
         let found = match (stored, n) {
-            (Stored::Found(record), Some(n)) => Some(Scanned { n, object: record.object }),
+            (Stored::Found(record), Some(n)) => {
+                Some(Scanned { n, sum: Sum::of(env.storage, &key, &record.object) })
+            }
             (Stored::Found(_) | Stored::Absent | Stored::Corrupt, _) => None,
         };
         if !env.trees.add_scanned(key, env.config.tree_depth, found) {

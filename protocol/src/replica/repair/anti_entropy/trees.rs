@@ -21,7 +21,6 @@ use crate::{
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
     replica::repair::anti_entropy::{busy::BusyTrees, equal::EqualPairs},
     ring::view::View,
-    versions::object::Object,
 };
 
 /// The trees of a shard.
@@ -129,32 +128,29 @@ impl Trees {
         self.queue.insert(partition)
     }
 
-    /// Replaces a record's contribution to its tree. Called before the record is written.
-    pub(crate) fn update(
-        &mut self,
-        key: &RecordKey,
-        n: u8,
-        depth: u8,
-        before: &Object,
-        after: Option<&Object>,
-    ) {
+    /// Returns whether a record contributes to a tree, complete or not.
+    pub(crate) fn counts(&mut self, key: &RecordKey, n: u8) -> bool {
+        self.trees_of(key, n).next().is_some()
+    }
+
+    /// Replaces the contribution of a record that [counts](Self::counts).
+    pub(crate) fn update(&mut self, key: &RecordKey, n: u8, depth: u8, before: Sum, after: Sum) {
+        let leaf = Branch::of(&key.key, depth).digits;
+        for tree in self.trees_of(key, n) {
+            tree.replace(leaf, before, after);
+        }
         let id = TreeId { partition: key.partition, n };
-        let complete = self.complete.get_mut(&id);
+        self.equal.forget_tree(id);
+        self.busy.note_write(id);
+    }
+
+    /// Returns a record's complete tree, and its unfinished one if the scan has passed the record.
+    fn trees_of(&mut self, key: &RecordKey, n: u8) -> impl Iterator<Item = &mut Tree> {
+        let complete = self.complete.get_mut(&TreeId { partition: key.partition, n });
         let scan = self.scan.as_mut().filter(|scan| scan.partition == key.partition);
         let scan =
             scan.filter(|scan| scan.cursor.as_ref().is_some_and(|cursor| key.key <= *cursor));
-        let unfinished = scan.and_then(|scan| scan.trees.get_mut(&n));
-        if (complete.is_none() && unfinished.is_none()) || after == Some(before) {
-            return;
-        }
-        let leaf = Branch::of(&key.key, depth).digits;
-        let before = Sum::of(&key.key, before);
-        let after = after.map_or_else(Sum::default, |after| Sum::of(&key.key, after));
-        for tree in complete.into_iter().chain(unfinished) {
-            tree.replace(leaf, before, after);
-        }
-        self.equal.forget_tree(id);
-        self.busy.note_write(id);
+        complete.into_iter().chain(scan.and_then(|scan| scan.trees.get_mut(&n)))
     }
 
     /// Returns the number of pairs of a tree and a partner that are known to be equal.
@@ -224,11 +220,11 @@ impl Trees {
     ) -> bool {
         let scan = self.scan.as_mut().filter(|scan| scan.partition == key.partition);
         let Some(scan) = scan else { return false };
-        if let Some(Scanned { n, object }) = found
+        if let Some(Scanned { n, sum }) = found
             && let Some(tree) = scan.trees.get_mut(&n)
         {
             let leaf = Branch::of(&key.key, depth).digits;
-            tree.replace(leaf, Sum::default(), Sum::of(&key.key, &object));
+            tree.replace(leaf, Sum::default(), sum);
         }
         scan.cursor = Some(key.key);
         true
@@ -261,5 +257,6 @@ impl Trees {
 pub(crate) struct Scanned {
     /// The replication factor of its bucket.
     pub(crate) n: u8,
-    pub(crate) object: Object,
+    /// Its contribution to its leaf.
+    pub(crate) sum: Sum,
 }
