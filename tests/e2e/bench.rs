@@ -41,15 +41,27 @@ fn a_short_benchmark_prints_all_its_figures_as_json() {
         let sorted = ["p50-ms", "p99-ms", "p999-ms", "max-ms"].map(figure);
         assert!(sorted.is_sorted() && sorted[0] > 0.0, "{row}");
         assert!(row.get("rate").is_some_and(Value::is_null), "{row}");
-        assert!(row.get("server-cpu-us").is_some(), "{row}");
+        assert!(row.get("server-cpu-us").is_some() && row["hedged-count"].is_u64(), "{row}");
     }
+}
+
+#[test]
+fn a_mix_reports_its_writes_and_reads_separately() {
+    let flags = "--operation put --reads 50 --skew 1 --time-limit 1s --warm-up 0s";
+    let report = bench(&flags.split(' ').collect::<Vec<_>>());
+    let row = &report["rows"][0];
+    let parts = row["parts"].as_array().expect("parts");
+    assert_eq!(row["operation"], "mix");
+    assert!(parts.iter().map(|part| &part["operation"]).eq(["put", "get"]), "{row}");
+    assert!(parts.iter().all(|part| part["ok-count"].as_u64() > Some(0)), "{row}");
 }
 
 #[test]
 #[ignore = "slow: measures twelve rounds of a second"]
 fn http_api_is_compared_with_the_client_library() {
-    for operation in ["update", "cart-add"] {
-        let report = bench(&["--http", "--operation", operation, "--time-limit", "1s"]);
+    for load in ["update", "cart-add --items 5 --reads 50 --skew 2"] {
+        let flags = format!("--http --time-limit 1s --warm-up 0s --operation {load}");
+        let report = bench(&flags.split(' ').collect::<Vec<_>>());
         let sides = report["comparisons"].as_array().expect("comparisons");
         assert!(sides.iter().map(|side| &side["side"]).eq(["cartwheel", "http"]), "{report}");
         for round in sides[1]["rounds"].as_array().expect("rounds") {
@@ -111,7 +123,13 @@ async fn missing_bucket_is_named_with_the_command_that_creates_it() {
 #[test]
 fn flags_without_an_effect_are_refused() {
     for (flags, reason) in [
-        ("--operation get --items 5", "need --operation cart-add"),
+        ("--operation put --items 5", "need --operation cart-add or get"),
+        ("--operation get --items 5 --bucket lww", "--bucket needs"),
+        ("--operation get --reads 50", "--reads needs"),
+        ("--operation cart-add --reads 50", "need --items"),
+        ("--operation get --bucket carts", "need --items"),
+        ("--operation put --reads 100", "use --operation get"),
+        ("--skew NaN", "expected a number from 0 to 3"),
         ("--operation cart-add --bucket lww", "--bucket needs"),
         ("--during kill --value-size 100B", "--value-size needs"),
         ("--operation put -r 1", "-r needs"),
@@ -161,8 +179,8 @@ fn ctrl_c_leaves_nothing_behind() {
 #[test]
 #[ignore = "slow: benchmarks live clusters"]
 fn during_reports_latencies_and_write_gap_of_each_phase() {
-    for nemesis in ["kill", "partition"] {
-        let report = bench(&["--during", nemesis, "--time-limit", "2s"]);
+    for (nemesis, api) in [("kill", &["--http"][..]), ("partition", &[])] {
+        let report = bench(&[&["--during", nemesis, "--time-limit", "2s"], api].concat());
         let during = &report["during"];
         assert!(during["fault"].as_str().is_some_and(|name| name.starts_with(nemesis)), "{report}");
         let phases = during["phases"].as_array().expect("phases");

@@ -15,8 +15,12 @@ use clap::Args;
 
 use crate::bench::during;
 
-/// The modes that bring their own data.
-const COMPARISONS: [&str; 2] = ["http", "during"];
+/// The default of `--warm-up`, unless the time limit is shorter.
+const WARM_UP: Duration = Duration::from_secs(2);
+/// The same for each round of `--http`.
+const ROUND_WARM_UP: Duration = Duration::from_millis(500);
+/// The largest `--skew`.
+const MAX_SKEW: f64 = 3.0;
 /// The default of `--value-size`.
 const VALUE_BYTES: u64 = 100;
 
@@ -27,6 +31,7 @@ const VALUE_BYTES: u64 = 100;
   cartwheel bench --operation get --clients 64 --time-limit 30s
   cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
   cartwheel bench --operation cart-add --keys 2000 --items 50 --removals 50
+  cartwheel bench --operation put --reads 50 --skew 0.99    # YCSB's workload A
   cartwheel bench --http                         # compare with the HTTP API
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json
@@ -39,6 +44,11 @@ pub struct BenchArgs {
     #[arg(long, default_value = "10s", value_name = "DURATION",
         value_parser = duration_in("1s", "1h"))]
     pub time_limit: Duration,
+    /// Unmeasured time before each measurement [default: 2s, at most the time limit; 500ms for each
+    /// round of --http]
+    #[arg(long, value_name = "DURATION", value_parser = duration_in("0s", "1h"),
+        hide_short_help = true)]
+    pub(super) warm_up: Option<Duration>,
     /// Seed for choosing keys and the fault
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
@@ -67,20 +77,35 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 100_000, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=10_000_000), help_heading = "Workload")]
     pub keys: u64,
+    /// Exponent of the keys' Zipf distribution; YCSB uses 0.99
+    ///
+    /// 0 is uniform. With a skew, a cart keeps the latest 50 additions, and each further one also
+    /// removes the oldest.
+    #[arg(long, default_value_t = 0.0, value_name = "EXPONENT", value_parser = parse_skew,
+        help_heading = "Workload")]
+    pub skew: f64,
+    /// Percentage of the operations that are reads instead
+    #[arg(long, default_value_t = 0, value_name = "PERCENT",
+        value_parser = clap::value_parser!(u8).range(..=100), help_heading = "Workload")]
+    pub reads: u8,
     /// Size of each value [default: 100B]
     #[arg(long, value_name = "SIZE", value_parser = size_in("1B", "1MiB"),
         help_heading = "Workload")]
     pub(super) value_size: Option<u64>,
     /// Number of items that each cart starts with
-    #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
+    ///
+    /// The operation get then reads carts. With --against, the items are added to those of earlier
+    /// runs.
+    #[arg(long, default_value_t = 0, value_name = "N",
         value_parser = clap::value_parser!(u16).range(..=900), help_heading = "Workload")]
     pub items: u16,
     /// Number of removals that each cart starts with
-    #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
+    #[arg(long, default_value_t = 0, value_name = "N",
         value_parser = clap::value_parser!(u16).range(..=2_048), help_heading = "Workload")]
     pub removals: u16,
-    /// Bucket. Blind puts accumulate in a bucket that keeps siblings, so use update there [default:
-    /// lww; carts for cart-add]
+    /// Bucket [default: lww; carts for cart-add or with --items]
+    ///
+    /// Blind puts accumulate in a bucket that keeps siblings, so use update there.
     #[arg(long, value_name = "NAME", value_parser = BucketName::parse, help_heading = "Workload")]
     pub(super) bucket: Option<BucketName>,
     /// Read quorum [default: the bucket's]
@@ -113,11 +138,12 @@ pub struct BenchArgs {
     #[arg(long, conflicts_with_all = ["items", "removals"],
         help_heading = "Cluster")]
     pub skip_fill: bool,
-    /// Also measure the HTTP API on the same nodes
+    /// Also measure the HTTP API on the same nodes; with --during, measure only the HTTP ports of
+    /// the nodes that the fault spares
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
     pub http: bool,
     #[arg(long, value_name = "NEMESIS", value_parser = during::parse, help_heading = "Comparisons",
-        conflicts_with_all = ["against", "http"],
+        conflicts_with = "against",
         help = format!("Measure before, during and after one fault, for --time-limit each: {}",
             during::supported()))]
     pub(super) during: Option<&'static Nemesis>,
@@ -131,26 +157,44 @@ impl BenchArgs {
     pub fn check(&self) -> anyhow::Result<()> {
         let is_cart_add = self.operation() == Some(Operation::CartAdd);
         let is_put = self.operation() == Some(Operation::Put);
+        let is_get = self.operation() == Some(Operation::Get);
+        let fills_carts = self.items + self.removals > 0;
         ensure!(
-            self.items + self.removals == 0 || is_cart_add,
-            "--items and --removals need --operation cart-add"
+            !fills_carts || is_cart_add || is_get,
+            "--items and --removals need --operation cart-add or get"
         );
         ensure!(
-            !is_cart_add || self.bucket() == CART_BUCKET,
-            "--bucket needs --operation put, get or update: cart-add always uses {CART_BUCKET}"
+            !(is_cart_add || fills_carts) || self.bucket() == CART_BUCKET,
+            "--bucket needs --operation put, get or update, without --items: carts are in \
+             {CART_BUCKET}"
+        );
+        ensure!(
+            self.reads == 0 || self.operation().is_some() && !is_get,
+            "--reads needs --operation put, update or cart-add"
+        );
+        ensure!(self.reads < 100, "--reads must be below 100; use --operation get instead");
+        let gets_carts = is_get && self.bucket() == CART_BUCKET;
+        ensure!(
+            !(gets_carts || self.uses_carts() && self.has_reads())
+                || self.items > 0
+                || self.skip_fill,
+            "reads of carts need --items"
         );
         ensure!(
             self.value_size.is_none() || self.value_bytes().is_some(),
-            "--value-size needs --operation put or update, or get without --skip-fill"
+            "--value-size needs --operation put or update, or get without --skip-fill and --items"
         );
-        ensure!(self.r.is_none() || !(is_put || is_cart_add), "-r needs --operation get or update");
+        ensure!(
+            self.r.is_none() || self.has_reads(),
+            "-r needs --operation get or update, or --reads"
+        );
         ensure!(
             self.w.is_none() || !self.is_read_only(),
             "-w needs writes, and --operation get with --skip-fill makes none"
         );
         ensure!(
-            !(self.skip_fill && is_put),
-            "--skip-fill needs --operation get, update or cart-add"
+            !(self.skip_fill && is_put && self.reads == 0),
+            "--skip-fill needs --operation get, update or cart-add, or --reads"
         );
         ensure!(!(self.skip_fill && self.against.is_empty()), "--skip-fill needs --against");
         self.during.map_or(Ok(()), |nemesis| during::draw(self, nemesis).map(drop))
@@ -165,17 +209,26 @@ impl BenchArgs {
     pub(super) fn bucket(&self) -> &str {
         match &self.bucket {
             Some(name) => name.as_str(),
-            None if self.operation() == Some(Operation::CartAdd) => CART_BUCKET,
+            None if self.uses_carts() => CART_BUCKET,
             None => LWW_BUCKET,
         }
     }
 
     /// Returns the length of the values that are written; `None` if there are none.
     pub(super) fn value_bytes(&self) -> Option<u64> {
-        if self.is_read_only() || self.operation() == Some(Operation::CartAdd) {
+        if self.is_read_only() || self.uses_carts() {
             return None;
         }
         Some(self.value_size.unwrap_or(VALUE_BYTES))
+    }
+
+    /// Returns whether the keys are carts that this run writes.
+    pub(super) fn uses_carts(&self) -> bool {
+        self.operation() == Some(Operation::CartAdd) || self.items + self.removals > 0
+    }
+
+    fn has_reads(&self) -> bool {
+        self.reads > 0 || !matches!(self.operation(), Some(Operation::Put | Operation::CartAdd))
     }
 
     fn is_read_only(&self) -> bool {
@@ -190,7 +243,9 @@ impl BenchArgs {
     }
 
     /// Returns the load that the arguments ask for.
-    pub(super) fn load(&self, warm_up: Duration, time: Duration) -> Load {
+    pub(super) fn load(&self, time: Duration) -> Load {
+        let default = if self.http && self.during.is_none() { ROUND_WARM_UP } else { WARM_UP };
+        let warm_up = self.warm_up.unwrap_or(default.min(self.time_limit));
         Load { clients: self.clients as usize, rate: self.rate, warm_up, time }
     }
 
@@ -203,10 +258,18 @@ impl BenchArgs {
             Api::Client(_) => "cartwheel-bench",
             Api::Http(_) => "http",
         };
-        let Self { seed, keys, r, w, .. } = *self;
-        let value_bytes = self.value_bytes().unwrap_or(0) as usize;
-        let workload = Workload { seed, keys, prefix, bucket: self.bucket(), value_bytes, r, w };
-        Requests { workload, api }
+        let workload = Workload {
+            seed: self.seed,
+            keys: self.keys,
+            skew: self.skew,
+            reads_percent: self.reads,
+            prefix,
+            bucket: self.bucket(),
+            value_bytes: self.value_bytes().unwrap_or(0) as usize,
+            r: self.r,
+            w: self.w,
+        };
+        Requests::new(workload, api)
     }
 
     /// The operations to measure, each with its number of clients.
@@ -217,4 +280,9 @@ impl BenchArgs {
             None => vec![(Operation::Put, all), (Operation::Put, 1), (Operation::Get, all)],
         }
     }
+}
+
+fn parse_skew(text: &str) -> Result<f64, String> {
+    let skew = text.parse().ok().filter(|skew| (0.0..=MAX_SKEW).contains(skew));
+    skew.ok_or_else(|| format!("expected a number from 0 to {MAX_SKEW}"))
 }

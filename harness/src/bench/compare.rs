@@ -8,14 +8,12 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use cartwheel_campaign::cluster_api::Cluster;
-use cartwheel_traffic::load::{Api, HttpApi, Operation, Requests};
+use cartwheel_traffic::load::{Api, Operation, Requests};
 
-use super::{BenchArgs, Comparison, Target};
+use super::{BenchArgs, Comparison, Target, fill, http_api};
 
 /// The number of rounds per side and operation.
 const ROUNDS: usize = 3;
-/// The warm-up time of each round.
-const WARM_UP: Duration = Duration::from_millis(500);
 /// The time within which a side must accept its first write.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before that write is retried.
@@ -35,28 +33,22 @@ pub(super) async fn measure(
 
 async fn run_rounds(args: &BenchArgs, target: &Target) -> anyhow::Result<Vec<Comparison>> {
     let cluster = target.own.as_ref().context("the HTTP ports are unknown")?;
-    let addresses = cluster.members().into_iter().map(|node| cluster.http_address(node));
-    let http = HttpApi::new(addresses.collect::<anyhow::Result<_>>()?);
+    let http = http_api(cluster, cluster.members())?;
     let sides = [("cartwheel", Api::Client(&target.client)), ("http", Api::Http(&http))];
-    for (name, api) in sides {
-        let requests = args.requests(api);
-        if args.operation() == Some(Operation::CartAdd) {
-            wait_until_ready(&requests, Operation::CartAdd).await.context(name)?;
-        } else {
-            wait_until_ready(&requests, Operation::Put).await.context(name)?;
-            args.progress(&format!("{name}: writing {} keys …", args.keys));
-            requests.fill().await.context(name)?;
-        }
+    let sides = sides.map(|(name, api)| (name, args.requests(api)));
+    for (name, requests) in &sides {
+        wait_until_ready(args, requests).await.context(*name)?;
+        fill(args, requests, &target.client).await.context(*name)?;
     }
 
     let mut comparisons = Vec::new();
     for (operation, clients) in args.plan() {
         let args = BenchArgs { clients, ..args.clone() };
-        let mut rounds = sides.map(|side| (side, Vec::new()));
+        let mut rounds = sides.each_ref().map(|side| (side, Vec::new()));
         for round in 1..=ROUNDS {
             args.progress(&format!("{} with {clients} clients, round {round} …", operation.name()));
-            for ((_, api), rows) in &mut rounds {
-                rows.push(target.measure(&args, &args.requests(*api), operation, WARM_UP).await);
+            for ((_, requests), rows) in &mut rounds {
+                rows.push(target.measure(&args, requests, operation).await);
             }
         }
         let ours = rounds[0].1.clone();
@@ -66,7 +58,11 @@ async fn run_rounds(args: &BenchArgs, target: &Target) -> anyhow::Result<Vec<Com
 }
 
 /// Waits until a side accepts a write.
-async fn wait_until_ready(requests: &Requests<'_>, write: Operation) -> anyhow::Result<()> {
+pub(super) async fn wait_until_ready(
+    args: &BenchArgs,
+    requests: &Requests<'_>,
+) -> anyhow::Result<()> {
+    let write = if args.uses_carts() { Operation::CartAdd } else { Operation::Put };
     let began = Instant::now();
     while let Err(error) = requests.probe(write).await {
         ensure!(began.elapsed() < READY_TIMEOUT, error);

@@ -23,7 +23,12 @@ use futures::future::{Either, join, select};
 use serde::Serialize;
 use tokio::time::{sleep, sleep_until};
 
-use super::{BenchArgs, WARM_UP, report::Row};
+use super::{
+    BenchArgs,
+    compare::wait_until_ready,
+    fill, http_api,
+    report::{Mix, Row},
+};
 use crate::cluster::process::ProcessCluster;
 
 const PHASES: [&str; 3] = ["before", "during", "after"];
@@ -36,6 +41,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct FaultReport {
     /// The fault that the nemesis drew, such as `kill n2`.
     pub fault: String,
+    /// Whether the requests went to the HTTP ports of the spared nodes.
+    pub http: bool,
     /// The phases before, during and after the fault.
     pub phases: Vec<Phase>,
 }
@@ -49,8 +56,8 @@ pub struct Phase {
     /// Throughput, latencies and failures.
     #[serde(flatten)]
     pub row: Row,
-    /// The longest time in which no client's request succeeded, in milliseconds. For writes this
-    /// is the *write gap*.
+    /// The longest time in which no client's request succeeded, in milliseconds, without the reads
+    /// of a mix. For writes this is the *write gap*.
     pub longest_gap_ms: f64,
 }
 
@@ -102,7 +109,13 @@ pub(super) fn draw(args: &BenchArgs, nemesis: &'static Nemesis) -> anyhow::Resul
         min_members: MIN_MEMBERS,
     };
     let first = Schedule::generate(args.seed, &pace).faults.into_iter().next();
-    first.map(|planned| planned.fault).with_context(too_few)
+    let fault = first.with_context(too_few)?.fault;
+    let spares_a_node = fault.nodes().len() < args.nodes.into();
+    ensure!(
+        !args.http || spares_a_node,
+        "--http needs a node that the fault spares, unlike {fault}"
+    );
+    Ok(fault)
 }
 
 /// Runs the load through the three phases.
@@ -112,42 +125,56 @@ pub(super) async fn measure(
     fault: &Fault,
 ) -> anyhow::Result<FaultReport> {
     let operation = args.operation().expect("--during has a default operation");
-    let requests = args.requests(Api::Client(&cluster.client().library));
-    if operation != Operation::CartAdd {
-        args.progress(&format!("writing {} keys …", args.keys));
-        requests.fill().await?;
-    }
+    let client = &cluster.client().library;
+    // A load balancer would take a failed node out of rotation.
+    let spared = cluster.members().into_iter().filter(|node| !fault.nodes().contains(node));
+    let http = args.http.then(|| http_api(cluster, spared)).transpose()?;
+    let requests = args.requests(http.as_ref().map_or(Api::Client(client), Api::Http));
+    wait_until_ready(args, &requests).await?;
+    fill(args, &requests, client).await?;
     args.progress(&format!("{} before, during and after {fault} …", operation.name()));
 
     let time = args.time_limit;
-    let warm_up = time.min(WARM_UP);
-    let load = args.load(warm_up, time * PHASES.len() as u32);
+    let load = args.load(time * PHASES.len() as u32);
     let measured = RefCell::new(PHASES.map(|_| Measured::new(time)));
+    let mixes = RefCell::new(PHASES.map(|_| Mix::new(args, operation)));
     let successes = RefCell::new(Vec::new());
+    let gap_ends = RefCell::new(Vec::new());
     let start = Instant::now();
     // Offsets from `start`; phase i lasts from bounds[i] to bounds[i + 1].
-    let bounds = [0, 1, 2, 3].map(|phase| warm_up + time * phase);
-    let record = |due: Instant, outcome: &Outcome| {
+    let bounds = [0, 1, 2, 3].map(|phase| load.warm_up + time * phase);
+    let record = |sent: Operation, due: Instant, outcome: &Outcome| {
         if outcome.is_ok() {
             successes.borrow_mut().push(start.elapsed());
+            gap_ends.borrow_mut().extend((sent == operation).then(|| start.elapsed()));
         }
         if let Some(phase) = (0..PHASES.len()).rfind(|phase| start + bounds[*phase] <= due) {
             measured.borrow_mut()[phase].record(due.elapsed(), outcome);
+            if let Some(mix) = &mut mixes.borrow_mut()[phase] {
+                mix.record(sent, due.elapsed(), outcome);
+            }
         }
     };
 
+    // The count of hedges at each bound.
+    let hedges = RefCell::new(Vec::new());
+    let note_hedges = || hedges.borrow_mut().push(requests.hedges());
     let inject = async {
         sleep_until((start + bounds[1]).into()).await;
+        note_hedges();
         ensure!(cluster.begin(0, fault).await?, "it had no effect");
         sleep_until((start + bounds[2]).into()).await;
+        note_hedges();
         cluster.end(0).await
     };
-    let run = pin!(join(load::measure(&load, &requests, operation, &|| {}, &record), inject));
+    let loading = load::measure(&load, &requests, operation, &note_hedges, &record);
+    let run = pin!(join(loading, inject));
     let mut unsent = match select(run, pin!(poll(cluster))).await {
         Either::Left(((whole, injected), _)) => injected.map(|()| whole.unsent),
         Either::Right((error, _)) => Err(error),
     }
     .with_context(|| fault.to_string())?;
+    note_hedges();
 
     // The backlog consists of the operations that were due last.
     for phase in measured.borrow_mut().iter_mut().rev() {
@@ -157,17 +184,22 @@ pub(super) async fn measure(
 
     let successes = successes.borrow();
     let measured = measured.borrow();
+    let hedges = hedges.borrow();
+    let gap_ends = gap_ends.borrow();
     let phase = |index: usize| {
+        let hedged_count = hedges[index].zip(hedges[index + 1]).map(|(from, until)| until - from);
         let span = bounds[index]..bounds[index + 1];
         let completed = successes.iter().filter(|at| span.contains(*at)).count();
         let row = Row::new(args, operation, &measured[index], None);
+        let row = row.with_parts(args, mixes.borrow()[index].as_ref());
         Phase {
             phase: PHASES[index],
-            row: Row { per_s: completed as f64 / time.as_secs_f64(), ..row },
-            longest_gap_ms: longest_gap(&successes, span.start, span.end).as_secs_f64() * 1e3,
+            row: Row { per_s: completed as f64 / time.as_secs_f64(), hedged_count, ..row },
+            longest_gap_ms: longest_gap(&gap_ends, span.start, span.end).as_secs_f64() * 1e3,
         }
     };
-    Ok(FaultReport { fault: fault.to_string(), phases: (0..PHASES.len()).map(phase).collect() })
+    let phases = (0..PHASES.len()).map(phase).collect();
+    Ok(FaultReport { fault: fault.to_string(), http: args.http, phases })
 }
 
 /// Polls the cluster until that fails.
@@ -198,8 +230,9 @@ impl FaultReport {
     /// Formats one line per phase.
     pub(super) fn table(&self) -> String {
         let Row { operation, clients, .. } = self.phases[0].row;
+        let api = if self.http { ", over HTTP to the other nodes" } else { "" };
         let mut table = format!(
-            "{}: {operation} with {clients} clients\n           \
+            "{}: {operation} with {clients} clients{api}\n           \
              ops/s   p50 ms   p99 ms p99.9 ms   max ms longest gap ms\n",
             self.fault
         );
@@ -207,7 +240,7 @@ impl FaultReport {
             let per_s = row.per_s;
             let latencies = row.latency_cells();
             table += &format!("{phase:<6} {per_s:>9.0} {latencies} {longest_gap_ms:>14.1}\n");
-            table += &row.failure_lines();
+            table += &(row.part_lines() + &row.failure_lines());
         }
         table
     }

@@ -10,16 +10,24 @@ mod compare;
 mod during;
 mod report;
 
-use std::{cell::Cell, fs, path::Path, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    fs,
+    path::Path,
+    time::Instant,
+};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use cartwheel_campaign::{
-    cluster_api::Cluster as _, driver::Stop, fault::Need, workload::CART_BUCKET,
+    cluster_api::Cluster as _,
+    driver::Stop,
+    fault::{Need, NodeNumber},
+    workload::{CART_BUCKET, LWW_BUCKET},
 };
 use cartwheel_client::{ConnectOptions, Tls};
 use cartwheel_traffic::{
     client::LazyClient,
-    load::{self, Api, Operation, Requests},
+    load::{self, Api, HttpApi, Operation, Outcome, Requests},
 };
 use futures::future::join;
 use uuid::Uuid;
@@ -30,10 +38,8 @@ use crate::{
 };
 pub use args::BenchArgs;
 pub use during::{FaultReport, Phase};
+use report::Mix;
 pub use report::{Comparison, Report, Row};
-
-/// The time before a measurement in which the load runs unmeasured.
-const WARM_UP: Duration = Duration::from_secs(2);
 
 /// Runs the benchmark that the arguments select, and returns `None` if it is interrupted. Call it
 /// from the main thread, outside any async runtime. `tls` is the certificate for `--against`.
@@ -70,10 +76,6 @@ async fn measure(
     if args.against.is_empty() {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     }
-    if args.http {
-        let comparisons = compare::measure(args, binary, dir).await?;
-        return Ok(Report { comparisons, ..Report::new(args) });
-    }
     if let Some(nemesis) = args.during {
         let fault = during::draw(args, nemesis)?;
         let network =
@@ -83,6 +85,10 @@ async fn measure(
         let measured = during::measure(args, &cluster, &fault).await;
         stop(&cluster).await?;
         return Ok(Report { during: Some(measured?), ..Report::new(args) });
+    }
+    if args.http {
+        let comparisons = compare::measure(args, binary, dir).await?;
+        return Ok(Report { comparisons, ..Report::new(args) });
     }
 
     let target = if args.against.is_empty() {
@@ -96,8 +102,10 @@ async fn measure(
         args.progress(&format!("{name} with {clients} clients, {:?} …", args.time_limit));
         let args = BenchArgs { clients, ..args.clone() };
         let requests = args.requests(Api::Client(&target.client));
-        target.fill(&args, &requests, operation).await?;
-        let row = target.measure(&args, &requests, operation, args.time_limit.min(WARM_UP)).await;
+        if args.skip_fill || operation != Operation::Put || args.reads > 0 {
+            fill(&args, &requests, &target.client).await?;
+        }
+        let row = target.measure(&args, &requests, operation).await;
         let is_down = row.ok_count == 0;
         rows.push(row);
         if is_down {
@@ -112,6 +120,35 @@ fn cluster_spec(args: &BenchArgs, binary: &Path, dir: &Path) -> ClusterSpec {
     let options = args.node_option.clone();
     let first_http_port = args.http.then_some(0);
     ClusterSpec { options, first_http_port, ..ClusterSpec::in_dir(binary, args.nodes.into(), dir) }
+}
+
+/// Returns a client of the HTTP ports of these nodes.
+fn http_api(
+    cluster: &ProcessCluster,
+    nodes: impl IntoIterator<Item = NodeNumber>,
+) -> anyhow::Result<HttpApi> {
+    let addresses = nodes.into_iter().map(|node| cluster.http_address(node));
+    Ok(HttpApi::new(addresses.collect::<anyhow::Result<_>>()?))
+}
+
+/// Writes the keys or carts that the requests expect, or checks that an earlier run has.
+async fn fill(
+    args: &BenchArgs,
+    requests: &Requests<'_>,
+    client: &LazyClient,
+) -> anyhow::Result<()> {
+    if args.skip_fill {
+        let found = requests.probe(Operation::Get).await;
+        return found.map_err(|why| anyhow!("--skip-fill needs {} keys: {why}", args.keys));
+    }
+    if !args.uses_carts() {
+        args.progress(&format!("writing {} keys …", args.keys));
+        requests.fill().await?;
+    } else if args.items + args.removals > 0 {
+        args.progress(&format!("filling {} carts …", args.keys));
+        requests.workload.fill_carts(client, args.items.into(), args.removals.into()).await?;
+    }
+    Ok(())
 }
 
 /// Stops the nodes. Fails if one has died, because the figures are then those of fewer nodes.
@@ -153,6 +190,11 @@ impl Target {
 
         let name = args.bucket();
         let Some(bucket) = directory.bucket(name) else {
+            ensure!(
+                !args.against.is_empty(),
+                "the benchmark's own cluster has no bucket {name}; choose {LWW_BUCKET} or \
+                 default, or use --against"
+            );
             let kind =
                 if name == CART_BUCKET { "--kind cart" } else { "--conflict last-write-wins" };
             bail!(
@@ -181,44 +223,35 @@ impl Target {
         }
     }
 
-    /// Writes the keys or carts that an operation expects, or checks that an earlier run has.
-    async fn fill(
-        &self,
-        args: &BenchArgs,
-        requests: &Requests<'_>,
-        operation: Operation,
-    ) -> anyhow::Result<()> {
-        if args.skip_fill {
-            let found = requests.probe(Operation::Get).await;
-            return found.map_err(|why| anyhow!("--skip-fill needs {} keys: {why}", args.keys));
-        }
-        if matches!(operation, Operation::Get | Operation::Update) {
-            requests.fill().await?;
-        }
-        if args.items + args.removals > 0 {
-            args.progress(&format!("filling {} carts …", args.keys));
-            let workload = &requests.workload;
-            workload.fill_carts(&self.client, args.items.into(), args.removals.into()).await?;
-        }
-        Ok(())
-    }
-
     /// Measures one operation, and the CPU time that the nodes spend on it.
     async fn measure(
         &self,
         args: &BenchArgs,
         requests: &Requests<'_>,
         operation: Operation,
-        warm_up: Duration,
     ) -> Row {
         let pids = self.pids().await;
         let cpu_before = Cell::new(None);
-        let on_warm = || cpu_before.set(report::cpu_time(&pids));
-        let load = args.load(warm_up, args.time_limit);
-        let measured = load::measure(&load, requests, operation, &on_warm, &|_, _| {}).await;
+        let hedges_before = Cell::new(None);
+        let mix = RefCell::new(None);
+        let on_warm = || {
+            mix.replace(Mix::new(args, operation));
+            cpu_before.set(report::cpu_time(&pids));
+            hedges_before.set(requests.hedges());
+        };
+        let on_outcome = |operation, due: Instant, outcome: &Outcome| {
+            if let Some(mix) = &mut *mix.borrow_mut() {
+                mix.record(operation, due.elapsed(), outcome);
+            }
+        };
+        let load = args.load(args.time_limit);
+        let measured = load::measure(&load, requests, operation, &on_warm, &on_outcome).await;
 
         let cpu = cpu_before.get().zip(report::cpu_time(&pids));
         let cpu = cpu.map(|(before, after)| after.saturating_sub(before));
-        Row::new(args, operation, &measured, cpu)
+        let hedges = hedges_before.get().zip(requests.hedges());
+        let hedged_count = hedges.map(|(before, after)| after - before);
+        let row = Row::new(args, operation, &measured, cpu);
+        Row { hedged_count, ..row.with_parts(args, mix.borrow().as_ref()) }
     }
 }

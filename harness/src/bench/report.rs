@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use cartwheel_traffic::load::{Measured, Operation};
+use cartwheel_traffic::load::{Measured, Operation, Outcome};
 use serde::Serialize;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
@@ -14,8 +14,18 @@ use crate::bench::{BenchArgs, FaultReport};
 pub struct Report {
     /// The number of nodes; `None` with `--against`.
     pub nodes: Option<u16>,
+    /// The bucket.
+    pub bucket: String,
+    /// The number of items that this run put into each cart at first.
+    pub items: u16,
+    /// The same for removals.
+    pub removals: u16,
     /// The number of keys.
     pub keys: u64,
+    /// The exponent of their Zipf distribution; 0 for a uniform one.
+    pub skew: f64,
+    /// The percentage of each row's operations that are reads instead.
+    pub reads_percent: u8,
     /// The length of values; `None` if this run wrote none.
     pub value_bytes: Option<u64>,
     /// The number of processors of this machine, which the clients share with their own nodes.
@@ -33,7 +43,7 @@ pub struct Report {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Row {
-    /// The clients' operation.
+    /// The clients' operation; `mix` with `--reads`.
     pub operation: &'static str,
     /// The number of clients.
     pub clients: usize,
@@ -49,6 +59,8 @@ pub struct Row {
     pub failure: Option<String>,
     /// The number of operations that were due, but found no free client within the time limit.
     pub unsent_count: u64,
+    /// The number of requests that were also sent to a further node; `None` over HTTP.
+    pub hedged_count: Option<u64>,
     /// Whether the latencies describe most of the load: see [`Measured::is_valid`].
     pub valid: bool,
     /// The median latency, in milliseconds.
@@ -62,6 +74,24 @@ pub struct Row {
     /// The CPU time of all nodes together for one operation, in microseconds; `None` where
     /// it is not measured.
     pub server_cpu_us: Option<f64>,
+    /// The rows of the writes and of the reads of a mix.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<Self>,
+}
+
+/// The separate measurements of the writes and the reads of a mix.
+pub(super) struct Mix([(Operation, Measured); 2]);
+
+impl Mix {
+    /// Returns empty measurements, or `None` if the arguments ask for no mix.
+    pub(super) fn new(args: &BenchArgs, write: Operation) -> Option<Self> {
+        let part = |operation| (operation, Measured::new(args.time_limit));
+        (args.reads > 0).then(|| Self([write, Operation::Get].map(part)))
+    }
+
+    pub(super) fn record(&mut self, operation: Operation, latency: Duration, outcome: &Outcome) {
+        self.0[usize::from(operation == Operation::Get)].1.record(latency, outcome);
+    }
 }
 
 impl Report {
@@ -69,7 +99,12 @@ impl Report {
     pub(super) fn new(args: &BenchArgs) -> Self {
         Self {
             nodes: args.against.is_empty().then_some(args.nodes),
+            bucket: args.bucket().to_owned(),
+            items: args.items,
+            removals: args.removals,
             keys: args.keys,
+            skew: args.skew,
+            reads_percent: args.reads,
             value_bytes: args.value_bytes(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
@@ -95,7 +130,16 @@ impl Report {
             None if self.comparisons.is_empty() => self.table_of_rows(),
             None => comparison_table(&self.comparisons),
         };
-        table += &format!("{nodes}, {} keys", self.keys);
+        table += &format!("{nodes}, {} keys in {}", self.keys, self.bucket);
+        if self.skew > 0.0 {
+            table += &format!(" with a skew of {}", self.skew);
+        }
+        if self.items + self.removals > 0 {
+            table += &format!(", {} items and {} removals each", self.items, self.removals);
+        }
+        if self.reads_percent > 0 {
+            table += &format!(", {}% reads", self.reads_percent);
+        }
         table.extend(self.value_bytes.map(|bytes| format!(", values of {bytes} bytes")));
         table + &format!("; {users} share {} processors", self.processors)
     }
@@ -110,7 +154,7 @@ impl Report {
             let latencies = row.latency_cells();
             let cpu = cell(row.server_cpu_us, 1);
             table += &format!("{operation:<9} {clients:>7} {per_s:>9.0} {latencies} {cpu:>10}\n");
-            table += &row.failure_lines();
+            table += &(row.part_lines() + &row.failure_lines());
         }
         table
     }
@@ -135,13 +179,31 @@ impl Row {
             failed_count: measured.failed,
             failure: measured.failure.clone(),
             unsent_count: measured.unsent,
+            hedged_count: None,
             valid: measured.is_valid(),
             p50_ms: measured.quantile_ms(0.5),
             p99_ms: measured.quantile_ms(0.99),
             p999_ms: measured.quantile_ms(0.999),
             max_ms: measured.quantile_ms(1.0),
             server_cpu_us: cpu.filter(|_| ok_count > 0).map(per_operation),
+            parts: Vec::new(),
         }
+    }
+
+    /// Adds the rows of the parts, if this row is that of a mix.
+    pub(super) fn with_parts(self, args: &BenchArgs, mix: Option<&Mix>) -> Self {
+        let Some(Mix(parts)) = mix else { return self };
+        let part = |(operation, measured): &(_, _)| Self::new(args, *operation, measured, None);
+        Self { operation: "mix", parts: parts.iter().map(part).collect(), ..self }
+    }
+
+    /// Formats a table line for each part of a mix.
+    pub(super) fn part_lines(&self) -> String {
+        let line = |Self { operation, per_s, p50_ms, p99_ms, p999_ms, .. }: &Self| {
+            let [p50, p99, p999] = [p50_ms, p99_ms, p999_ms].map(|ms| cell(*ms, 2));
+            format!("          {operation}: {per_s:.0} ops/s, p50 {p50}, p99 {p99}, p99.9 {p999}\n")
+        };
+        self.parts.iter().map(line).collect()
     }
 
     /// Formats the four columns of latencies.
@@ -150,7 +212,7 @@ impl Row {
         latencies.map(|latency| format!("{:>8}", cell(latency, 2))).join(" ")
     }
 
-    /// Formats the table lines about failed and unsent requests, if there were any.
+    /// Formats the table lines about failed, unsent and hedged requests, if there were any.
     pub(super) fn failure_lines(&self) -> String {
         let mut lines = String::new();
         if let Some(failure) = &self.failure {
@@ -158,6 +220,9 @@ impl Row {
         }
         if self.unsent_count > 0 {
             lines += &format!("          {} not sent: all clients were busy\n", self.unsent_count);
+        }
+        if let Some(count @ 1..) = self.hedged_count {
+            lines += &format!("          {count} hedged\n");
         }
         lines
     }
@@ -200,12 +265,16 @@ fn comparison_table(comparisons: &[Comparison]) -> String {
     let mut table =
         "          clients side          ops/s   p99 ms  CPU µs/op  cartwheel is\n".to_owned();
     for Comparison { side, rounds, ratio } in comparisons {
-        let Row { operation, clients, per_s, p99_ms, server_cpu_us, .. } = rounds[rounds.len() / 2];
+        let median = &rounds[rounds.len() / 2];
+        let Row { operation, clients, rate, per_s, p99_ms, server_cpu_us, .. } = *median;
         let p99_ms = cell(p99_ms, 2);
         let cpu = cell(server_cpu_us, 0);
-        let figures = format!("{per_s:>9.0} {p99_ms:>8} {cpu:>10} {ratio:>11.2} ×");
+        // An open loop has the same throughput on both sides.
+        let ratio = if rate.is_some() { "-".to_owned() } else { format!("{ratio:.2} ×") };
+        let figures = format!("{per_s:>9.0} {p99_ms:>8} {cpu:>10} {ratio:>13}");
         // Writing to a string cannot fail.
         let _ = writeln!(table, "{operation:<9} {clients:>7} {side:<9} {figures}");
+        table += &median.part_lines();
         table.extend(rounds.iter().map(Row::failure_lines));
     }
     table

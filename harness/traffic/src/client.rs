@@ -37,6 +37,11 @@ impl LazyClient {
         *self.current.lock() = Connection::to(addresses);
     }
 
+    /// Returns how many requests the current client has hedged.
+    pub fn hedges(&self) -> u64 {
+        self.current.lock().client.get().map_or(0, Client::hedges)
+    }
+
     /// Returns the client, and connects it first if necessary.
     ///
     /// # Errors

@@ -7,11 +7,16 @@ use axum::{
     body::Bytes,
     http::{Request, header::CONTENT_TYPE, request::Builder},
 };
+use cartwheel_campaign::workload::CART_BUCKET;
+use cartwheel_client::add_id_text;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::workload::{NOT_FOUND, Operation, TIMEOUT, Workload};
+use super::{
+    hot_carts::Replacement,
+    workload::{NOT_FOUND, Operation, SKU, TIMEOUT, Workload},
+};
 use crate::http::HttpClient;
 
 /// The HTTP ports of the nodes.
@@ -41,7 +46,7 @@ impl HttpApi {
         key: u64,
         number: u64,
     ) -> anyhow::Result<()> {
-        let address = self.addresses[number as usize % self.addresses.len()];
+        let address = self.address(number);
         let key = workload.name(key);
         let register = format!("http://{address}/v1/buckets/{}/keys/{key}", workload.bucket);
         let r = workload.r.map(|r| format!("r={r}"));
@@ -50,21 +55,51 @@ impl HttpApi {
         let put = |context: Option<String>| {
             let context = context.map(|context| format!("context={context}"));
             let request = Request::put(with_query(&register, &[&w, &context]));
-            self.send(request, "z".repeat(workload.value_bytes))
+            self.send(request, workload.value(number))
         };
 
         match operation {
             Operation::Put => put(None).await?,
+            Operation::Get if workload.bucket == CART_BUCKET => {
+                let url = with_query(&format!("http://{address}/v1/carts/{key}"), &[&r]);
+                let cart = self.send(Request::get(url), String::new()).await?;
+                // Parsing all of a cart would cost more than the node's work.
+                ensure!(cart.starts_with(br#"{"items":[{"#), NOT_FOUND);
+                return Ok(());
+            }
             Operation::Get => return get().await.map(drop),
             Operation::Update => put(get().await?.context).await?,
             Operation::CartAdd => {
                 let url = with_query(&format!("http://{address}/v1/carts/{key}/items"), &[&w]);
                 let request = Request::post(url).header(CONTENT_TYPE, "application/json");
-                let addition = json!({ "sku": "milk", "add_id": Uuid::now_v7().to_string() });
+                let addition = json!({ "sku": SKU, "add_id": Uuid::now_v7().to_string() });
                 self.send(request, addition.to_string()).await?
             }
         };
         Ok(())
+    }
+
+    /// Adds to a cart and removes an older addition, as one change.
+    pub(super) async fn replace(
+        &self,
+        workload: &Workload<'_>,
+        key: u64,
+        number: u64,
+        Replacement { added, removed }: Replacement,
+    ) -> anyhow::Result<()> {
+        let url =
+            format!("http://{}/v1/carts/{}/changes", self.address(number), workload.name(key));
+        let url = with_query(&url, &[&workload.w.map(|w| format!("w={w}"))]);
+        let request = Request::post(url).header(CONTENT_TYPE, "application/json");
+        let change = json!({
+            "remove": Vec::from_iter(removed.map(add_id_text)),
+            "add": [{ "sku": SKU, "add_id": add_id_text(added) }],
+        });
+        self.send(request, change.to_string()).await.map(drop)
+    }
+
+    fn address(&self, number: u64) -> SocketAddr {
+        self.addresses[number as usize % self.addresses.len()]
     }
 
     /// Reads a register, which must have a value.

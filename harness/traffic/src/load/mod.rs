@@ -9,6 +9,7 @@
 //! No client takes another operation after the time limit. Those in flight end within their
 //! timeout, and the backlog of an open loop is counted as *unsent*.
 
+mod hot_carts;
 mod http;
 mod requests;
 mod workload;
@@ -22,6 +23,8 @@ use std::{
 use cartwheel_environment::rng::Rng;
 use futures::future::{LocalBoxFuture, join_all};
 use hdrhistogram::Histogram;
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+use rand_distr::Zipf;
 
 pub use http::HttpApi;
 pub use requests::{Api, Outcome, Requests};
@@ -122,25 +125,29 @@ impl Measured {
     }
 }
 
-/// Measures an operation on uniformly random keys. `on_warm` is called when the warm-up ends, and
+/// Measures an operation on random keys. `on_warm` is called when the warm-up ends, and
 /// `on_outcome` after every operation, with the time at which it was due.
 pub fn measure<'a>(
     load: &'a Load,
     requests: &'a Requests<'a>,
     operation: Operation,
     on_warm: &'a dyn Fn(),
-    on_outcome: &'a dyn Fn(Instant, &Outcome),
+    on_outcome: &'a dyn Fn(Operation, Instant, &Outcome),
 ) -> LocalBoxFuture<'a, Measured> {
-    let Workload { seed, keys, .. } = requests.workload;
-    let rngs: Vec<_> =
-        (0..load.clients as u64).map(|client| RefCell::new(Rng::of(seed, client))).collect();
+    let Workload { seed, keys, skew, reads_percent, .. } = requests.workload;
+    let zipf = Zipf::new(keys as f64, skew).expect("there are keys, and the skew is not negative");
+    let rng_of = |client| SmallRng::seed_from_u64(Rng::of(seed, client).bits());
+    let rngs: Vec<_> = (0..load.clients as u64).map(rng_of).map(RefCell::new).collect();
     let operate = move |client: usize, due| {
         let mut rng = rngs[client].borrow_mut();
-        let key = rng.below(keys);
-        let number = rng.bits();
+        // Rounding can exceed the range if the skew is close to 1.
+        let key = (rng.sample(zipf) as u64).clamp(1, keys) - 1;
+        let number = rng.random();
+        let is_read = rng.random_ratio(reads_percent.into(), 100);
+        let operation = if is_read { Operation::Get } else { operation };
         async move {
             let outcome = requests.operate(operation, key, number).await;
-            on_outcome(due, &outcome);
+            on_outcome(operation, due, &outcome);
             outcome
         }
     };

@@ -1,9 +1,12 @@
 //! Sends the operations of a benchmark through the client library or over HTTP.
 
+use std::cell::RefCell;
+
 use anyhow::anyhow;
 use futures::{StreamExt as _, TryStreamExt as _, future::LocalBoxFuture, stream};
 
 use super::{
+    hot_carts::HotCarts,
     http::HttpApi,
     workload::{NOT_FOUND, Operation, Workload},
 };
@@ -30,9 +33,24 @@ pub struct Requests<'a> {
     pub workload: Workload<'a>,
     /// Where the requests are sent.
     pub api: Api<'a>,
+    hot_carts: RefCell<HotCarts>,
 }
 
-impl Requests<'_> {
+impl<'a> Requests<'a> {
+    /// Creates the requests of a workload.
+    pub fn new(workload: Workload<'a>, api: Api<'a>) -> Self {
+        Self { workload, api, hot_carts: RefCell::default() }
+    }
+
+    /// Returns how many requests the client library has hedged so far; `None` for HTTP, whose
+    /// requests are hedged inside the nodes.
+    pub fn hedges(&self) -> Option<u64> {
+        match self.api {
+            Api::Client(client) => Some(client.hedges()),
+            Api::Http(_) => None,
+        }
+    }
+
     /// Writes every key once, so that gets find something.
     ///
     /// # Errors
@@ -66,15 +84,18 @@ impl Requests<'_> {
 
     /// Performs one operation on a key. `number` determines the value, or over HTTP the node.
     pub(super) async fn operate(&self, operation: Operation, key: u64, number: u64) -> Outcome {
-        match self.api {
-            Api::Client(client) => {
-                let done = self.workload.call(client, operation, key, number).await;
-                done.map_err(|error| error.to_string())
-            }
-            Api::Http(http) => {
-                let done = http.operate(&self.workload, operation, key, number).await;
-                done.map_err(|error| format!("{error:#}"))
-            }
-        }
+        let workload = &self.workload;
+        let replaces = operation == Operation::CartAdd && workload.skew > 0.0;
+        let replacement = replaces.then(|| self.hot_carts.borrow_mut().next(key));
+        let done = match (self.api, replacement) {
+            (Api::Client(client), None) => workload.call(client, operation, key, number).await,
+            (Api::Client(client), Some(ids)) => workload.replace(client, key, ids).await,
+            (Api::Http(http), None) => http.operate(workload, operation, key, number).await,
+            (Api::Http(http), Some(ids)) => http.replace(workload, key, number, ids).await,
+        };
+        done.map_err(|error| match self.api {
+            Api::Client(_) => error.to_string(),
+            Api::Http(_) => format!("{error:#}"),
+        })
     }
 }

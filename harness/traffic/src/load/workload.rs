@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cartwheel_client::{Kind, Options};
+use cartwheel_client::{Addition, Kind, Options};
 use clap::ValueEnum;
 use futures::future::LocalBoxFuture;
 
+use super::hot_carts::Replacement;
 use crate::{burst, client::LazyClient};
 
 /// Timeout of one operation.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The error of a read that finds nothing. It is cheaper than a real one, so it must not count.
 pub(super) const NOT_FOUND: &str = "the get found nothing";
+/// The item of every measured addition.
+pub(super) const SKU: &str = "milk";
 
 /// An operation that is measured.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -46,6 +49,10 @@ pub struct Workload<'a> {
     pub seed: u64,
     /// The number of keys.
     pub keys: u64,
+    /// The exponent of the Zipf distribution from which keys are drawn; 0 for a uniform one.
+    pub skew: f64,
+    /// The percentage of operations that are reads instead.
+    pub reads_percent: u8,
     /// The keys are named `PREFIX-0`, `PREFIX-1` and so on.
     pub prefix: &'a str,
     /// The bucket, which is `carts` for [`Operation::CartAdd`].
@@ -88,12 +95,11 @@ impl Workload<'_> {
     ) -> anyhow::Result<()> {
         let client = client.connect().await?;
         let key = self.name(key);
-        let options =
-            Options::bucket(self.bucket).with_quorums(self.r, self.w).with_timeout(TIMEOUT);
+        let options = self.options();
 
         match operation {
             Operation::Put => {
-                client.put(key, None, &self.value(number), &options).await?;
+                client.put(key, None, self.value(number).as_bytes(), &options).await?;
             }
             Operation::Get if client.bucket(&options).await?.kind == Kind::Cart => {
                 let cart = client.cart_with(key, options).show().await?;
@@ -106,22 +112,43 @@ impl Workload<'_> {
             Operation::Update => {
                 let found = client.get(&key, &options).await?;
                 ensure!(!found.values.is_empty(), NOT_FOUND);
-                client.put(key, Some(&found.context), &self.value(number), &options).await?;
+                client
+                    .put(key, Some(&found.context), self.value(number).as_bytes(), &options)
+                    .await?;
             }
             Operation::CartAdd => {
-                client.cart_with(key, options).add("milk", 1).await?;
+                client.cart_with(key, options).add(SKU, 1).await?;
             }
         }
         Ok(())
+    }
+
+    /// Adds to a cart and removes an older addition, as one change.
+    pub(super) async fn replace(
+        &self,
+        client: &LazyClient,
+        key: u64,
+        Replacement { added, removed }: Replacement,
+    ) -> anyhow::Result<()> {
+        let cart = client.connect().await?.cart_with(self.name(key), self.options());
+        cart.change(removed.as_slice(), &[Addition::new(added, SKU, 1)]).await?;
+        Ok(())
+    }
+
+    fn options(&self) -> Options {
+        Options::bucket(self.bucket).with_quorums(self.r, self.w).with_timeout(TIMEOUT)
     }
 
     pub(super) fn name(&self, key: u64) -> String {
         format!("{}-{key}", self.prefix)
     }
 
-    fn value(&self, number: u64) -> Vec<u8> {
-        let mut value = number.to_le_bytes().to_vec();
-        value.resize(self.value_bytes, 0x5a);
+    /// Returns a value that differs from the previous one throughout, because a node does not
+    /// rewrite the unchanged chunks of a large value.
+    pub(super) fn value(&self, number: u64) -> String {
+        let word = format!("{number:016x}");
+        let mut value = word.repeat(self.value_bytes.div_ceil(word.len()));
+        value.truncate(self.value_bytes);
         value
     }
 }
