@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn events_that_are_appended_after_the_count_are_ignored() {
         let operation = |f: &str, value: u8| {
-            let fields = format!(r#""process":0,"f":"{f}","key":"k","value":{value}"#);
+            let fields = format!(r#""process":0,"f":"{f}","value":["k",{value}]"#);
             let event = |kind| format!(r#"{{"type":"{kind}",{fields}}}"#);
             format!("{}\n{}\n", event("invoke"), event("ok"))
         };
