@@ -40,6 +40,8 @@ const SIZES: [(&str, &[usize]); 7] = [
 const PAGE_BYTES: (&str, &[usize]) = ("page-bytes", &[1, 200, 400, 800, 2_000]);
 /// Sizes of a backlog of hints up to which objects are sent without offering their digests first.
 pub(super) const EAGER_BYTES: (&str, &[usize]) = ("eager-bytes", &[0, 0, 400, 2_000]);
+/// Sizes from which a read compares digests, which the default leaves to larger carts.
+const DIGEST_READ_BYTES: (&str, &[usize]) = ("digest-read-bytes", &[1, 1, 200]);
 /// Limits on concurrent background work, with values that a few partitions exceed.
 const BATCHES: [(&str, &[usize]); 2] =
     [("catch-up-parallel", &[1, 2, 8]), ("anti-entropy-batch", &[3, 8, 64])];
@@ -73,6 +75,8 @@ impl Scenario {
             scenario.vary_buckets(&mut rng);
         }
         scenario.draw_driver(&mut Rng::of(seed, STREAM + 60));
+        let digest_reads = draw_limits(&[DIGEST_READ_BYTES], &mut Rng::of(seed, STREAM + 62));
+        scenario.cluster.limits.extend(digest_reads);
         // These are the seeds with which `cargo verify` checks a change of the driver.
         if seed.is_multiple_of(STORE_EVERY) {
             scenario.draw_deployment(&mut Rng::of(seed, STREAM + 61));
