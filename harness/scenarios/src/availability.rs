@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cartwheel_campaign::{driver::CampaignPlan, history::History, schedule::MIN_MEMBERS};
 use cartwheel_checker::{
-    Event,
+    Event, EventType,
     writable::{self, ErrorKind, Quorums, STALL, Stall},
 };
 use cartwheel_protocol::{
@@ -59,14 +59,18 @@ impl Availability {
         let owners_events = || events().chain(&view_changes).chain(put_delays);
         let owners = Quorums { sloppy: None, ..quorums.clone() };
 
-        // If the reap age is below the timeout, a retry may rightly be refused as too old (T1).
-        let timeout_ms = scenario.plan().timeout.as_millis();
+        // If the reap age is below the timeout, a reap round can overtake a write (T1).
+        let timeout = scenario.plan().timeout;
+        let timeout_ms = timeout.as_millis();
+        let may_be_overtaken = |refused: &writable::Refused| {
+            may_be_too_old(refused) || may_be_reaped_removal(history, refused.index, timeout)
+        };
         let reaps = scenario.cluster.reaping;
         let is_in_time = reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= timeout_ms);
         let found =
             [writable::check(owners_events(), &owners), writable::check(with_delays(), &quorums)];
         let refused = found.iter().find_map(|found| {
-            let first = found.refused.iter().find(|it| is_in_time || !may_be_too_old(it))?;
+            let first = found.refused.iter().find(|it| is_in_time || !may_be_overtaken(it))?;
             let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
             let writable::Writable { refused_count, judged_count, .. } = found;
             Some(format!("{refused_count} of {judged_count} writes; #{}: {why}", first.index))
@@ -195,4 +199,19 @@ fn stalls(cause: &str, periods_us: impl Iterator<Item = Span>) -> Vec<Event> {
 /// unknown outcome."
 fn may_be_too_old(refused: &writable::Refused) -> bool {
     matches!(refused.error_kind, Some(ErrorKind::TooOld | ErrorKind::Unanswered))
+}
+
+/// Whether the event at `index` ends a removal with an unknown outcome long before its timeout. A
+/// coordinator ends it so if a reap round finds its cancellation already reaped.
+///
+/// Guarantees: "A removal that is reaped before it is acknowledged has an unknown outcome"
+fn may_be_reaped_removal(history: &History, index: u64, timeout: Duration) -> bool {
+    let Some(end) = history.outline().find(|event| event.index == index) else { return false };
+    let earlier = history.outline().take_while(|event| event.index < index);
+    let invocation = earlier.filter(|event| event.process == end.process).last();
+    let is_early =
+        |start: &Event| Duration::from_nanos((end.time - start.time) as u64) < timeout / 2;
+    matches!(end.f.as_str(), "cancel" | "change")
+        && end.event_type == EventType::Info
+        && invocation.is_some_and(is_early)
 }
