@@ -65,6 +65,7 @@ fn read(mut n1: Owner, mut n2: Owner) -> ([&'static str; 2], Object) {
     let query = n1.message(Input::Request { number: 1, request }, 2);
     let response = n2.message(Input::Message { from: NodeId(1), message: query.clone() }, 1);
     let kinds = [&query, &response].map(|message| MESSAGE_KINDS[message.kind()]);
+    assert!(query.request().is_some() && response.request() == query.request());
 
     let effects = n1.step(Input::Message { from: NodeId(2), message: response });
     let found = effects.into_iter().find_map(|effect| {

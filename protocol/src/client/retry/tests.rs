@@ -1,7 +1,11 @@
 //! The decisions of an operation, against scripted nodes in virtual time.
 
 use alloc::{sync::Arc, vec, vec::Vec};
-use core::{cell::RefCell, ops::DerefMut, time::Duration};
+use core::{
+    cell::{Cell, RefCell},
+    ops::DerefMut,
+    time::Duration,
+};
 
 use super::{
     budget::{MAX_BACKING_OFF, SUCCESSES_PER_EARLY_HEDGE},
@@ -23,6 +27,8 @@ struct Client {
     budget: RefCell<RetryBudget<u8>>,
     /// The usual response time.
     expected: Duration,
+    /// The length of every incomplete response.
+    received: Cell<usize>,
     /// The nodes that were marked as failed.
     failed: RefCell<Vec<u8>>,
 }
@@ -51,7 +57,7 @@ impl Routing for Client {
     }
 
     fn received(&self, _: &u8) -> usize {
-        0
+        self.received.get()
     }
 
     fn mark_failed(&self, node: &u8, _: &str) {
@@ -260,4 +266,16 @@ fn early_hedges_stay_rare_even_if_every_response_is_late() {
     let requests = 10 * SUCCESSES_PER_EARLY_HEDGE;
     let hedged = (0..requests).filter(|_| time_change(&client, 50) < 50).count();
     assert_eq!((hedged, client.budget().hedges()), (9, 9));
+}
+
+#[test]
+fn response_that_is_arriving_is_not_hedged_early() {
+    let client = Client::default();
+    for _ in 0..SUCCESSES_PER_EARLY_HEDGE {
+        time_change(&client, 1);
+    }
+    client.received.set(1_000);
+    assert_eq!(time_change(&client, 50), 50);
+    client.received.set(0);
+    assert_eq!(time_change(&client, 50), 10);
 }
