@@ -443,7 +443,10 @@ impl Concerns<'_> {
             DeltaBody::GetIfDifferent { request, key, digest } => {
                 let key = placed(key);
                 let result = own_copy::read_result(env, &key);
-                let is_equal = matches!(&result, ReadResult::Found(own) if env.storage.digest(&key, own) == digest);
+                let is_equal = match &result {
+                    ReadResult::Found(own) => env.storage.digest(&key, own) == digest,
+                    ReadResult::Absent | ReadResult::Corrupt => false,
+                };
                 mutant!(DigestNotCompared, let is_equal = matches!(result, ReadResult::Found(_)));
                 let body = if is_equal && env.view.wire_version() >= DIGEST_READ_VERSION {
                     DeltaBody::GetEqual { request, digest }.into()
