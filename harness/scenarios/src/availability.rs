@@ -63,7 +63,8 @@ impl Availability {
         let timeout = scenario.plan().timeout;
         let timeout_ms = timeout.as_millis();
         let may_be_overtaken = |refused: &writable::Refused| {
-            may_be_too_old(refused) || may_be_reaped_removal(history, refused.index, timeout)
+            may_be_too_old(refused)
+                || may_be_reaped_removal(history.outline(), refused.index, timeout)
         };
         let reaps = scenario.cluster.reaping;
         let is_in_time = reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= timeout_ms);
@@ -205,13 +206,48 @@ fn may_be_too_old(refused: &writable::Refused) -> bool {
 /// coordinator ends it so if a reap round finds its cancellation already reaped.
 ///
 /// Guarantees: "A removal that is reaped before it is acknowledged has an unknown outcome"
-fn may_be_reaped_removal(history: &History, index: u64, timeout: Duration) -> bool {
-    let Some(end) = history.outline().find(|event| event.index == index) else { return false };
-    let earlier = history.outline().take_while(|event| event.index < index);
-    let invocation = earlier.filter(|event| event.process == end.process).last();
+fn may_be_reaped_removal<'a>(
+    events: impl Iterator<Item = &'a Event>,
+    index: u64,
+    timeout: Duration,
+) -> bool {
+    let mut events: Vec<&Event> = events.take_while(|event| event.index <= index).collect();
+    let Some(end) = events.pop().filter(|event| event.index == index) else { return false };
+    let invocation = events.into_iter().rfind(|event| event.process == end.process);
     let is_early =
         |start: &Event| Duration::from_nanos((end.time - start.time) as u64) < timeout / 2;
     matches!(end.f.as_str(), "cancel" | "change")
         && end.event_type == EventType::Info
         && invocation.is_some_and(is_early)
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_checker::{Process, Value};
+
+    use super::*;
+
+    /// Whether a write that ends like this after `millis` is excused, with a timeout of a second.
+    fn is_excused(f: &str, outcome: EventType, millis: i64) -> bool {
+        let event = |index, event_type, process, millis: i64| Event {
+            index,
+            time: millis * 1_000_000,
+            ..Event::new(event_type, Process::Client(process), f, Value::Nil)
+        };
+        let events = [
+            event(0, EventType::Invoke, 1, 0),
+            event(1, EventType::Invoke, 2, millis),
+            event(2, outcome, 1, millis),
+        ];
+        may_be_reaped_removal(events.iter(), 2, Duration::from_secs(1))
+    }
+
+    #[test]
+    fn only_a_removal_whose_outcome_is_unknown_early_may_have_been_reaped() {
+        assert!(is_excused("cancel", EventType::Info, 499));
+        assert!(is_excused("change", EventType::Info, 499));
+        assert!(!is_excused("cancel", EventType::Info, 500), "it may have timed out");
+        assert!(!is_excused("cancel", EventType::Fail, 499), "it was refused");
+        assert!(!is_excused("add", EventType::Info, 499), "it removes nothing");
+    }
 }
