@@ -84,16 +84,26 @@ impl Argument {
     /// Parses the lines under a heading of a help text, in either of clap's two layouts.
     fn parse_all(list: &str) -> Vec<Self> {
         let mut arguments: Vec<Self> = Vec::new();
-        for line in list.lines().filter(|line| !line.trim().is_empty()) {
+        let mut begins_paragraph = false;
+        for line in list.lines() {
+            if line.trim().is_empty() {
+                begins_paragraph = true;
+                continue;
+            }
             // Descriptions are indented further than the six columns of a long flag.
-            if let Some(continued) = line.strip_prefix("       ") {
+            if let Some(continued) = line.strip_prefix("       ").map(str::trim) {
                 let meaning = &mut arguments.last_mut().expect("an argument above").meaning;
-                *meaning = format!("{meaning} {}", continued.trim()).trim().to_owned();
+                // clap removes the full stop of the first paragraph.
+                if begins_paragraph && !continued.starts_with('[') && !meaning.ends_with('.') {
+                    meaning.push('.');
+                }
+                *meaning = format!("{meaning} {continued}").trim().to_owned();
             } else {
                 let (syntax, meaning) = line.trim().split_once("  ").unwrap_or((line.trim(), ""));
                 let meaning = meaning.trim().to_owned();
                 arguments.push(Self { syntax: syntax.to_owned(), meaning });
             }
+            begins_paragraph = false;
         }
         arguments.retain(|argument| argument.syntax != "-h, --help");
         arguments
