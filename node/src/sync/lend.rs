@@ -4,10 +4,6 @@
 //! task [`lend`]s its future, and a shard that wakes the future within `borrow` also polls it.
 //! The task remains the *owner*: it handles every other wakeup, such as a readable socket or a
 //! timer, and takes over whatever a borrower leaves. Neither waits for the other's poll.
-//!
-//! In version 0.9.0 this gives 1.11 times the puts and 1.15 times the additions per second. These
-//! are medians of nine alternating rounds of `bench --keys 10000 --time-limit 5s` on two cores,
-//! with `--operation put` and with `--operation cart-add --items 50 --removals 50`.
 
 use std::{
     cell::{Cell, RefCell},
