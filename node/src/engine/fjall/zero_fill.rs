@@ -4,8 +4,8 @@
 //! would have to write the file's metadata too, which takes about as long as the data. Blocks that
 //! `fallocate` reserves have the same cost, so zeros are written instead.
 //!
-//! fjall appends to a journal that it has reopened, which has no hole. After a start, filling
-//! therefore begins only when that journal has been replaced.
+//! fjall appends to a journal that it has reopened, which has no hole. After any start, also that
+//! of a new store, filling therefore begins only when that journal has been replaced.
 //!
 //! **Invariant:** the journal's bytes and length never change. Zeros are written only where zeros
 //! have just been read, and no commit runs in between. What the file system reports as a hole
