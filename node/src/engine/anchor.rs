@@ -18,19 +18,20 @@ use std::{
 /// The errors of a system that has no `/proc`, or of a sandbox that hides it.
 const NO_PROC: [ErrorKind; 2] = [ErrorKind::NotFound, ErrorKind::PermissionDenied];
 
-/// An engine's open directory. It must outlive every user of [`Self::path`], because the number of
-/// a closed descriptor is reused.
+/// An open directory. It must outlive every user of [`Self::path`], because the number of a closed
+/// descriptor is reused.
 #[derive(Clone, Debug)]
-pub(super) struct Anchor {
+pub(crate) struct Anchor {
     /// The path under which the directory was opened, for messages and for checks of that path.
-    pub(super) name: PathBuf,
+    pub(crate) name: PathBuf,
     /// A path that always leads to this directory. Without Linux's `/proc`, it is [`Self::name`].
-    pub(super) path: PathBuf,
-    _opened: Arc<File>,
+    pub(crate) path: PathBuf,
+    /// Stays open, so that its inode number is not reused either.
+    pub(crate) opened: Arc<File>,
 }
 
 impl Anchor {
-    pub(super) fn open(name: &Path) -> io::Result<Self> {
+    pub(crate) fn open(name: &Path) -> io::Result<Self> {
         let opened = File::open(name)?;
         let metadata = opened.metadata()?;
         let link = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
@@ -40,6 +41,6 @@ impl Anchor {
             Err(error) => return Err(error),
         };
         let path = if is_linked { link } else { name.to_owned() };
-        Ok(Self { name: name.to_owned(), path, _opened: opened.into() })
+        Ok(Self { name: name.to_owned(), path, opened: opened.into() })
     }
 }

@@ -4,11 +4,10 @@
 //! a power cut. A write by path would then change the store on that volume.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, ErrorKind},
     os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-    sync::Arc,
+    path::Path,
     time::Duration,
 };
 
@@ -16,7 +15,7 @@ use cartwheel_protocol::id::NodeId;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{StoreError, store_id};
-use crate::system::durable;
+use crate::{engine::anchor::Anchor, system::durable};
 
 /// The pause between two checks that a store is still in place.
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -24,9 +23,7 @@ pub(super) const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The directory to which a path led when the node opened it.
 #[derive(Clone, Debug)]
 pub struct DataDir {
-    path: PathBuf,
-    /// Stays open, so that its inode number is not reused.
-    opened: Arc<File>,
+    anchor: Anchor,
     /// The node whose store the directory must contain, if that is known.
     node: Option<NodeId>,
 }
@@ -37,15 +34,14 @@ impl DataDir {
     /// # Errors
     /// Returns [`StoreError::NotFormatted`] if there is none, or [`StoreError::Io`].
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        let opened = match File::open(path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Err(StoreError::NotFormatted { path: path.to_owned() });
-            }
-            opened => opened.map_err(StoreError::io(path))?.into(),
-        };
         // fjall makes its path absolute, and the checks must look where the engine does.
-        let path = std::path::absolute(path).map_err(StoreError::io(path))?;
-        Ok(Self { path, opened, node: None })
+        let absolute = std::path::absolute(path).map_err(StoreError::io(path))?;
+        match Anchor::open(&absolute) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(StoreError::NotFormatted { path: path.to_owned() })
+            }
+            opened => Ok(Self { anchor: opened.map_err(StoreError::io(path))?, node: None }),
+        }
     }
 
     /// Like [`Self::open`], but creates an absent directory.
@@ -59,9 +55,10 @@ impl DataDir {
         Self { node, ..self.clone() }
     }
 
-    /// Returns the path for reading. Every change must use [`Self::checked`].
+    /// Returns the path for reading. Every change must use [`Self::change`].
+    #[expect(clippy::misnamed_getters, reason = "the anchor's own path is only for changes")]
     pub(crate) fn path(&self) -> &Path {
-        &self.path
+        &self.anchor.name
     }
 
     /// Returns the path, after checking that it still leads to the same directory and store.
@@ -69,11 +66,44 @@ impl DataDir {
     /// # Errors
     /// Returns [`StoreError::Displaced`] if it does not, and [`StoreError::Io`] if that is unknown.
     pub(crate) fn checked(&self) -> Result<&Path, StoreError> {
-        if self.has_same_store()? && self.is_at_path().map_err(StoreError::io(&self.path))? {
-            Ok(&self.path)
+        let path = self.path();
+        if self.has_same_store()? && self.is_at_path().map_err(StoreError::io(path))? {
+            Ok(path)
         } else {
-            Err(StoreError::Displaced { path: self.path.clone() })
+            Err(StoreError::Displaced { path: path.to_owned() })
         }
+    }
+
+    /// Checks the directory, and calls `change` with a path that leads to it even if a volume is
+    /// mounted meanwhile. An I/O error then names its file by the ordinary path.
+    pub(crate) fn change<T>(
+        &self,
+        change: impl FnOnce(&Path) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.checked()?;
+        let mut result = change(&self.anchor.path);
+        if let Err(StoreError::Io { path, .. }) = &mut result
+            && let Ok(file) = path.strip_prefix(&self.anchor.path)
+        {
+            *path = self.path().iter().chain(file).collect();
+        }
+        result
+    }
+
+    /// Writes the file `name` atomically and durably.
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), StoreError> {
+        self.change(|data| {
+            let path = data.join(name);
+            durable::write(&path, text).map_err(StoreError::io(&path))
+        })
+    }
+
+    /// Durably removes the file `name`, if it exists.
+    pub(crate) fn remove(&self, name: &str) -> Result<(), StoreError> {
+        self.change(|data| {
+            let path = data.join(name);
+            durable::remove(&path).map_err(StoreError::io(&path))
+        })
     }
 
     /// Checks the directory every second, and returns once it has been displaced.
@@ -91,15 +121,15 @@ impl DataDir {
 
     fn has_same_store(&self) -> Result<bool, StoreError> {
         let Some(node) = self.node else { return Ok(true) };
-        match store_id(&self.path) {
+        match store_id(self.path()) {
             Err(error @ StoreError::Io { .. }) => Err(error),
             found => Ok(found.is_ok_and(|store| store.id == node)),
         }
     }
 
     fn is_at_path(&self) -> io::Result<bool> {
-        let opened = self.opened.metadata()?;
-        match fs::metadata(&self.path) {
+        let opened = self.anchor.opened.metadata()?;
+        match fs::metadata(self.path()) {
             Ok(found) => Ok((found.dev(), found.ino()) == (opened.dev(), opened.ino())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
@@ -109,7 +139,7 @@ impl DataDir {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::{os::unix::fs::symlink, path::PathBuf};
 
     use cartwheel_protocol::{
         KeptTrees,
@@ -174,6 +204,26 @@ mod tests {
             let is_displaced = |error| matches!(error, &Some(StoreError::Displaced { .. }));
             assert!(errors.iter().all(is_displaced), "{errors:?}");
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn change_stays_in_its_directory_when_another_takes_the_path_meanwhile() {
+        let root = tempfile::tempdir().expect("a directory");
+        let [data, hidden] = ["data", "hidden"].map(|name| root.path().join(name));
+        let dir = DataDir::create(&data).expect("a directory");
+        let error = dir.write("absent/file", "text").expect_err("it has no parent");
+        assert!(matches!(error, StoreError::Io { path, .. } if path == data.join("absent/file")));
+
+        let written = dir.change(|anchored| {
+            fs::rename(&data, &hidden).expect("it is renamed");
+            fs::create_dir(&data).expect("an empty volume");
+            durable::write(&anchored.join(CLEAN), "1").map_err(StoreError::io(anchored))
+        });
+
+        written.expect("it is written");
+        assert_eq!(contents(&data), []);
+        assert_eq!(contents(&hidden), [(hidden.join(CLEAN), Some(b"1".to_vec()))]);
     }
 
     #[test]

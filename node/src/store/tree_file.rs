@@ -35,7 +35,7 @@ impl TreeFile {
         }
         let write = || -> Result<(), Box<dyn Error>> {
             let sealed = checksum::seal_owned(&self.seal(store)?, format::encode_trees(trees));
-            Ok(fs::write(store.dir.checked()?.join(TREES), sealed)?)
+            Ok(store.dir.change(|data| Ok(fs::write(data.join(TREES), sealed)))??)
         };
         if let Err(error) = write() {
             tracing::warn!(%error, "cannot save the Merkle trees; the next start rebuilds them");
@@ -51,7 +51,7 @@ impl TreeFile {
                 }
                 read => read?.into(),
             };
-            fs::remove_file(store.dir.checked()?.join(TREES))?;
+            store.dir.remove(TREES)?;
             let opened = checksum::open(&self.seal(store)?, &sealed);
             Ok(format::decode_trees(&opened.map_err(|_| "stale or corrupt file")?)?)
         };
