@@ -82,6 +82,11 @@ impl DataDir {
     ) -> Result<T, StoreError> {
         self.checked()?;
         let mut result = change(&self.anchor.path);
+        if result.is_err()
+            && let Err(displaced @ StoreError::Displaced { .. }) = self.checked()
+        {
+            return Err(displaced);
+        }
         if let Err(StoreError::Io { path, .. }) = &mut result
             && let Ok(file) = path.strip_prefix(&self.anchor.path)
         {

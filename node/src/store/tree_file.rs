@@ -51,7 +51,7 @@ impl TreeFile {
                 }
                 read => read?.into(),
             };
-            store.dir.remove(TREES)?;
+            store.dir.change(|data| Ok(fs::remove_file(data.join(TREES))))??;
             let opened = checksum::open(&self.seal(store)?, &sealed);
             Ok(format::decode_trees(&opened.map_err(|_| "stale or corrupt file")?)?)
         };
