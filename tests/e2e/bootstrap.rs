@@ -84,6 +84,33 @@ fn node_waits_for_init_and_bootstraps_only_once() {
 }
 
 #[test]
+fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
+    run(async {
+        let mistaken = TestCluster::start(3).await;
+        let real = TestCluster::start(3).await;
+        let (dead, _reserved) = reserve();
+        let stray = &mistaken.nodes.addresses()[0];
+        let members = real.nodes.addresses().join(",");
+        let opened = Connection::open(&real.nodes.addresses()[0], &ConnectOptions::default()).await;
+        let id = opened.expect("a connection").cluster().to_string();
+
+        for nodes in [format!("{stray},{dead},{members}"), format!("{members},{stray}")] {
+            for command in [&["wait"][..], &["status"], &["cart", "add", "ann", "milk"]] {
+                let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
+                assert!(code == 254 && said.contains(&id), "{command:?} {nodes}: {code}: {said}");
+            }
+            let (code, said) = cartwheel(&["wait", "--node", &nodes, "--cluster", &id]);
+            assert_eq!(code, 0, "{nodes}: {said}");
+        }
+
+        // Neither a dead address nor another name of a member is a second cluster.
+        let alias = real.nodes.addresses()[1].replace("127.0.0.1", "localhost");
+        let (code, said) = cartwheel(&["wait", "--node", &format!("{members},{dead},{alias}")]);
+        assert_eq!(code, 0, "{said}");
+    });
+}
+
+#[test]
 fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
     let dir = tempfile::tempdir().expect("a directory");
     let ports = [reserve(), reserve(), reserve()];
