@@ -4,11 +4,9 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
-    Client, ClientConfig, ConnectOptions, Connection, Error, Options, Refusal, Role, Tls,
-    service::Directory,
+    Client, ClientConfig, ConnectOptions, Error, Options, Refusal, Role, Tls, service::Directory,
 };
 use cartwheel_protocol::id::ClusterId;
-use futures::future::join_all;
 
 use crate::exit::{Exit, Failure};
 
@@ -140,51 +138,14 @@ impl Target {
         Ok(ConnectOptions { tls, cluster: self.cluster, ..ConnectOptions::default() })
     }
 
-    /// Connects to the cluster, unless the addresses lead to more than one.
-    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
-        let connecting = self.connecting()?;
-        let client = self.connect_to_first(connecting.clone()).await?;
-        if self.cluster.is_none()
-            && self.node.len() > 1
-            && let Some(directory) = client.directory()
-        {
-            self.refuse_other_clusters(&directory, &connecting).await?;
-        }
-        Ok(client)
-    }
-
-    /// Fails if a node of another cluster answers at an address that `directory` does not list.
-    /// The order of the addresses would then decide which cluster a command reports on or changes.
-    async fn refuse_other_clusters(
-        &self,
-        directory: &Directory,
-        connecting: &ConnectOptions,
-    ) -> Result<(), Failure> {
-        let unlisted: Vec<&String> = (self.node.iter())
-            .filter(|address| directory.members.iter().all(|it| *it.address != ***address))
-            .collect();
-        let opened = join_all(unlisted.iter().map(|it| Connection::open(it, connecting))).await;
-
-        let cluster = ClusterId(directory.cluster);
-        for (address, connection) in unlisted.into_iter().zip(opened) {
-            // A seed may be dead, so an address without an answer is no error.
-            if let Ok(connection) = connection
-                && connection.cluster() != cluster
-            {
-                return Err(Failure::arguments(format!(
-                    "--node leads to two clusters: {address} is in {}, but the first node to \
-                     answer is in {cluster}; correct the addresses, or choose with --cluster",
-                    connection.cluster()
-                )));
-            }
-        }
-        Ok(())
-    }
-
     /// Connects to the first node that answers.
-    async fn connect_to_first(&self, connecting: ConnectOptions) -> Result<Client, Failure> {
-        let config = ClientConfig { connecting, ..ClientConfig::default() };
+    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+        let config = ClientConfig { connecting: self.connecting()?, ..ClientConfig::default() };
         Client::connect_with(self.node.iter().cloned(), config).await.map_err(|error| {
+            if matches!(error, Error::Invalid(_)) {
+                let hint = "correct --node, or choose one with --cluster";
+                return Failure::arguments(format!("{error}; {hint}"));
+            }
             if error.to_string().contains("certificate expired") {
                 return Failure::crashed(format!("{error}; renew it with `cartwheel cert`"));
             }
@@ -195,7 +156,8 @@ impl Target {
             if error.to_string().contains("TLS") {
                 return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));
             }
-            if error.to_string().contains("waiting for a cluster") {
+            let has_answered = ["waiting for a cluster", "never switches clusters"];
+            if has_answered.iter().any(|words| error.to_string().contains(words)) {
                 return Failure::crashed(error);
             }
             let hint = "is a cluster running? Start one with `cartwheel dev`, or use --node";

@@ -89,23 +89,27 @@ fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
         let mistaken = TestCluster::start(3).await;
         let real = TestCluster::start(3).await;
         let (dead, _reserved) = reserve();
-        let stray = &mistaken.nodes.addresses()[0];
-        let members = real.nodes.addresses().join(",");
-        let opened = Connection::open(&real.nodes.addresses()[0], &ConnectOptions::default()).await;
+        let stray = mistaken.nodes.addresses()[0];
+        let member = real.nodes.addresses()[0].to_string();
+        let opened = Connection::open(&member, &ConnectOptions::default()).await;
         let id = opened.expect("a connection").cluster().to_string();
 
-        for nodes in [format!("{stray},{dead},{members}"), format!("{members},{stray}")] {
-            for command in [&["wait"][..], &["status"], &["cart", "add", "ann", "milk"]] {
-                let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
-                assert!(code == 254 && said.contains(&id), "{command:?} {nodes}: {code}: {said}");
+        let commands =
+            ["wait --node", "get colour --node", "bench --against", "campaign --against"];
+        for nodes in [format!("{stray},{dead},{member}"), format!("{member},{stray}")] {
+            for command in commands {
+                let command = format!("{command} {nodes}");
+                let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
+                let is_refused = code != 0 && said.contains("two clusters") && said.contains(&id);
+                assert!(is_refused, "{command}: {code}: {said}");
             }
             let (code, said) = cartwheel(&["wait", "--node", &nodes, "--cluster", &id]);
             assert_eq!(code, 0, "{nodes}: {said}");
         }
 
         // Neither a dead address nor another name of a member is a second cluster.
-        let alias = real.nodes.addresses()[1].replace("127.0.0.1", "localhost");
-        let (code, said) = cartwheel(&["wait", "--node", &format!("{members},{dead},{alias}")]);
+        let alias = member.replace("127.0.0.1", "localhost");
+        let (code, said) = cartwheel(&["wait", "--node", &format!("{member},{dead},{alias}")]);
         assert_eq!(code, 0, "{said}");
     });
 }

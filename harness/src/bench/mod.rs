@@ -185,7 +185,7 @@ impl Target {
         }
         let client =
             LazyClient::new(addresses, ConnectOptions { tls, ..ConnectOptions::default() });
-        let connected = client.connect().await.context("no node is reachable")?;
+        let connected = client.connect().await.context("cannot connect")?;
         let directory = connected.refresh().await.context("the layout cannot be read")?;
 
         let name = args.bucket();

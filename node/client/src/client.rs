@@ -87,7 +87,8 @@ impl Client {
     /// nodes, which are all tried unless [`ConnectOptions::address_translator`] is set.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if no seed returns a layout.
+    /// Returns [`Error::Unreachable`] if no seed returns a layout, and [`Error::Invalid`] if the
+    /// seeds lead to two clusters. [`ConnectOptions::cluster`] chooses between them.
     pub async fn connect(
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, Error> {
@@ -97,7 +98,7 @@ impl Client {
     /// Connects to a cluster like [`Client::connect`], with the given configuration.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if no seed returns a layout.
+    /// Fails like [`Client::connect`].
     pub async fn connect_with(
         addresses: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
@@ -112,6 +113,7 @@ impl Client {
         let timeout = config.connecting.connect.saturating_add(config.connecting.handshake);
         let fetched = routes.refresh(timeout.max(Duration::from_secs(5))).await;
         let directory = fetched.map_err(Error::Unreachable)?;
+        routes.check_seeds(&directory).await?;
 
         // The name of a dead member may never resolve, so a majority has to suffice.
         let members = directory.members.iter().chain(&directory.joining);

@@ -12,6 +12,7 @@
 //! what is outdated, and that node can supply a newer one.
 
 mod latency;
+mod seeds;
 
 use std::{
     cmp,
