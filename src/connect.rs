@@ -71,9 +71,14 @@ fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
 impl Certificate {
     const VARIABLE: &str = "CARTWHEEL_TLS";
 
+    /// Returns the directory that the environment names, if any.
+    pub(crate) fn dir_from_env() -> Option<PathBuf> {
+        std::env::var_os(Self::VARIABLE).filter(|dir| !dir.is_empty()).map(PathBuf::from)
+    }
+
     /// Whether `--tls` names a certificate that the environment does not.
     pub(crate) fn is_explicit(&self) -> bool {
-        self.tls.is_some() && self.tls != std::env::var_os(Self::VARIABLE).map(PathBuf::from)
+        self.tls.is_some() && self.tls != Self::dir_from_env()
     }
 
     /// Reads the certificate.

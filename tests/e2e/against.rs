@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use assert_cmd::Command;
 use serde_json::Value;
 
 use crate::{
@@ -105,4 +106,24 @@ fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alo
     assert_eq!((code, signals()), (Some(2), "STOP\nCONT\n".repeat(2)), "{said}");
 
     assert_eq!(cart(&["show", "cart-0"]), foreign);
+}
+
+/// Regression test: unlike every other command, `--against` ignored the variable.
+#[test]
+fn certificate_of_the_environment_is_used_only_against_a_running_cluster() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let run = |flags: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+        command.arg("campaign").args(flags.split(' ')).current_dir(dir.path());
+        let output = command.env("CARTWHEEL_TLS", "from-env").output().expect("it runs");
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let (address, _reserved) = reserve();
+
+    let (code, said) = run(&format!("--against {address}"));
+    assert!(code == Some(254) && said.contains("from-env"), "{said}");
+    let (code, said) = run(&format!("--against {address} --tls from-flag"));
+    assert!(code == Some(254) && said.contains("from-flag"), "{said}");
+    let (code, said) = run("--on simulator --nemesis none --time-limit 2s --seed 7");
+    assert_eq!(code, Some(0), "{said}");
 }

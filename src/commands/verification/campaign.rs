@@ -12,13 +12,14 @@ use cartwheel_node::{IS_OPTIMIZED, Salvage, StoreError};
 
 use crate::{
     commands::admin::serve,
-    connect::parse_address,
+    connect::{Certificate, parse_address},
     exit::{Exit, Failure},
 };
 
 /// Runs the campaign, which prints its progress and verdict.
 pub(crate) fn run(args: CampaignArgs) -> Result<Exit, Failure> {
     args.maybe_unlink_latest().map_err(|error| Failure::crashed(format!("{error:#}")))?;
+    let args = args.with_default_tls(Certificate::dir_from_env());
     let spec = args.resolve(std::env::args_os(), !IS_OPTIMIZED).map_err(Failure::arguments)?;
     for address in spec.against() {
         let invalid = |why| format!("invalid value '{address}' for --against: {why}");

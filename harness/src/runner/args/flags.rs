@@ -268,6 +268,14 @@ pub struct CampaignArgs {
 pub(super) struct Nemeses(pub(super) Vec<&'static Nemesis>);
 
 impl CampaignArgs {
+    /// Uses this certificate for `--against`, unless `--tls` names one. Other campaigns ignore it.
+    /// clap cannot supply it, because a value from the environment would conflict with their flags.
+    #[must_use]
+    pub fn with_default_tls(mut self, dir: Option<PathBuf>) -> Self {
+        self.platform.tls = self.platform.tls.or(dir);
+        self
+    }
+
     /// Reads the files that the flags name, and applies their defaults. `line` is the command line
     /// that was parsed, beginning with the binary. `is_unoptimized` describes that binary's node.
     ///

@@ -86,10 +86,11 @@ pub(in crate::runner::args) struct PlatformFlags {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',',
         conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
     against: Vec<String>,
-    /// Directory with tls.crt, tls.key and ca.crt; a client certificate is enough
+    /// Directory with tls.crt, tls.key and ca.crt; a client certificate is enough [env:
+    /// CARTWHEEL_TLS]
     #[arg(long, value_name = "DIR", requires = "against",
         conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
-    tls: Option<PathBuf>,
+    pub(in crate::runner::args) tls: Option<PathBuf>,
     /// TOML file of shell commands that begin and heal faults [default: no faults]
     #[arg(long, value_name = "FILE", requires = "against",
         conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
