@@ -4,6 +4,8 @@ use std::{fs, path::Path};
 
 use serde_json::Value;
 
+use crate::command::cartwheel;
+
 /// Runs a comparison. Returns its exit code, its output and its `results.json`.
 fn compare(line: &str, dir: &Path) -> (Option<i32>, String, Value) {
     let mut command = assert_cmd::Command::new(env!("CARGO_BIN_EXE_cartwheel"));
@@ -22,8 +24,14 @@ fn loss_is_a_measurement_that_its_command_repeats() {
     assert_eq!(code, Some(0), "{said}");
     let run = &results["settings"][1]["runs"][0];
     assert!(run["measurements"]["lost-count"].as_u64() > Some(0), "{said}");
+    let (_, below_verdict) = said.split_once("\nVALID: ").expect(&said);
+    assert!(below_verdict.contains("(3,2,1), seed 1: lost "), "{said}");
+    assert!(!below_verdict.contains("(3,2,2)"), "{said}");
     let page = fs::read_to_string(dir.path().join("store/latest/report.html")).expect("a page");
     assert_eq!(page.matches("<svg").count(), 3);
+    let check = |path| cartwheel(&["check", dir.path().join(path).to_str().expect("UTF-8")]);
+    assert!(check("store/latest").1.contains("runs/*/latest"));
+    assert_eq!(check("store/latest/runs/2-1/latest").0, 1);
 
     let command = run["command"].as_str().expect("a command");
     assert!(said.contains(command), "{said}");

@@ -20,6 +20,14 @@ use crate::{
     output,
 };
 
+/// The harness's directories that have no history, each with an entry that identifies it. The first
+/// match counts.
+const WITHOUT_HISTORY: [(&str, &str); 3] = [
+    ("runs", "for a comparison, check one of its runs/*/latest"),
+    ("schedule.json", "the campaign did not start, or a series deleted the file (see --keep-data)"),
+    ("summary.md", "for a series, check one of the runs that its summary.md lists"),
+];
+
 /// Arguments of `cartwheel check`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
@@ -140,6 +148,12 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 /// Returns the history file that `path` names: itself, or that of a campaign's directory.
 fn history_at(path: &Path) -> Result<PathBuf, Failure> {
     let file = if path.is_dir() { path.join("history.jsonl") } else { path.to_owned() };
+    if !file.exists()
+        && let Some((_, advice)) = WITHOUT_HISTORY.iter().find(|(name, _)| path.join(name).exists())
+    {
+        let dir = path.display();
+        return Err(Failure::arguments(format!("{dir} has no history.jsonl: {advice}")));
+    }
     let metadata = file.metadata().map_err(|error| Failure::unreadable(&file, &error))?;
     if !metadata.is_file() {
         return Err(Failure::arguments(format!(

@@ -14,7 +14,10 @@ use super::{
     Measurements,
     page::{STYLE, STYLE_FILE},
 };
-use crate::{run_dir::RunDir, words::relative};
+use crate::{
+    run_dir::RunDir,
+    words::{counted, relative},
+};
 
 /// The contents of `results.json`.
 #[derive(Debug, Serialize)]
@@ -102,12 +105,16 @@ impl Report {
         }
     }
 
-    /// Describes the worst run of each setting, unless it is valid.
+    /// Describes the worst run of each setting, unless it is valid and lost no addition.
     fn problems(&self) -> impl Iterator<Item = String> {
         self.settings.iter().filter_map(|setting| {
             let run = setting.worst()?;
             let what = match run.verdict() {
-                Verdict::Valid => return None,
+                Verdict::Valid => {
+                    let lost = run.measurements?.lost_count.filter(|&count| count > 0)?;
+                    let additions = counted(lost, "acknowledged addition");
+                    format!("lost {additions}, which this setting does not promise to keep")
+                }
                 Verdict::Invalid => format!("violated \"{}\"", run.violated.join("\" and \"")),
                 Verdict::Unknown => run.error.clone()?,
             };
