@@ -234,14 +234,14 @@ fn series_writes_one_junit_file_and_one_summary() {
 
     let check = |dir: &Path| cartwheel(&["check", dir.to_str().expect("UTF-8")]);
     let (code, said) = check(&store.path().join("latest"));
-    assert!(code == 254 && said.contains("for a series, check one of the runs"), "{said}");
+    assert!(code == 254 && said.contains("for a series, check a run"), "{said}");
 
     let mut runs = fs::read_dir(store.path().join("lww-cart")).expect("the runs");
     let run = runs.next().expect("a run").expect("its entry").path();
     assert_eq!(check(&run).0, 1);
     fs::remove_file(run.join("history.jsonl")).expect("a history");
     let (code, said) = check(&run);
-    assert!(code == 254 && said.contains("--keep-data"), "{said}");
+    assert!(code == 254 && said.contains("a series deleted the file"), "{said}");
 }
 
 #[test]

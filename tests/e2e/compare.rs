@@ -25,12 +25,13 @@ fn loss_is_a_measurement_that_its_command_repeats() {
     let run = &results["settings"][1]["runs"][0];
     assert!(run["measurements"]["lost-count"].as_u64() > Some(0), "{said}");
     let (_, below_verdict) = said.split_once("\nVALID: ").expect(&said);
-    assert!(below_verdict.contains("(3,2,1), seed 1: lost "), "{said}");
+    let loss = r#"(3,2,1), seed 1: violated "no acknowledged addition was lost""#;
+    assert!(below_verdict.contains(loss), "{said}");
     assert!(!below_verdict.contains("(3,2,2)"), "{said}");
     let page = fs::read_to_string(dir.path().join("store/latest/report.html")).expect("a page");
     assert_eq!(page.matches("<svg").count(), 3);
     let check = |path| cartwheel(&["check", dir.path().join(path).to_str().expect("UTF-8")]);
-    assert!(check("store/latest").1.contains("runs/*/latest"));
+    assert!(check("store/latest").1.contains("runs/ROW-SEED/latest"));
     assert_eq!(check("store/latest/runs/2-1/latest").0, 1);
 
     let command = run["command"].as_str().expect("a command");

@@ -23,9 +23,9 @@ use crate::{
 /// The harness's directories that have no history, each with an entry that identifies it. The first
 /// match counts.
 const WITHOUT_HISTORY: [(&str, &str); 3] = [
-    ("runs", "for a comparison, check one of its runs/*/latest"),
+    ("runs", "for a comparison, check one of its runs, in runs/ROW-SEED/latest"),
     ("schedule.json", "the campaign did not start, or a series deleted the file (see --keep-data)"),
-    ("summary.md", "for a series, check one of the runs that its summary.md lists"),
+    ("summary.md", "for a series, check a run in its summary.md; valid ones need --keep-data"),
 ];
 
 /// Arguments of `cartwheel check`.

@@ -14,10 +14,7 @@ use super::{
     Measurements,
     page::{STYLE, STYLE_FILE},
 };
-use crate::{
-    run_dir::RunDir,
-    words::{counted, relative},
-};
+use crate::{run_dir::RunDir, words::relative};
 
 /// The contents of `results.json`.
 #[derive(Debug, Serialize)]
@@ -50,6 +47,8 @@ pub(crate) struct Run {
     pub(crate) dir: Option<PathBuf>,
     /// The properties that it violated although its setting promises them.
     pub(crate) violated: Vec<String>,
+    /// The properties that it violated, and that its setting does not promise.
+    pub(crate) waived: Vec<String>,
     /// Why it is inconclusive.
     pub(crate) error: Option<String>,
     pub(crate) measurements: Option<Measurements>,
@@ -105,17 +104,16 @@ impl Report {
         }
     }
 
-    /// Describes the worst run of each setting, unless it is valid and lost no addition.
+    /// Describes the worst run of each setting, unless it would be valid as a campaign too.
     fn problems(&self) -> impl Iterator<Item = String> {
         self.settings.iter().filter_map(|setting| {
             let run = setting.worst()?;
             let what = match run.verdict() {
+                Verdict::Valid if run.waived.is_empty() => return None,
                 Verdict::Valid => {
-                    let lost = run.measurements?.lost_count.filter(|&count| count > 0)?;
-                    let additions = counted(lost, "acknowledged addition");
-                    format!("lost {additions}, which this setting does not promise to keep")
+                    format!("violated {}, which it does not promise", quoted(&run.waived))
                 }
-                Verdict::Invalid => format!("violated \"{}\"", run.violated.join("\" and \"")),
+                Verdict::Invalid => format!("violated {}", quoted(&run.violated)),
                 Verdict::Unknown => run.error.clone()?,
             };
             Some(format!("{}, seed {}: {what}", setting.name, run.seed))
@@ -153,4 +151,9 @@ impl Run {
             Verdict::Valid
         }
     }
+}
+
+/// Lists properties, each in quotation marks.
+fn quoted(claims: &[String]) -> String {
+    format!("\"{}\"", claims.join("\" and \""))
 }

@@ -219,15 +219,18 @@ impl Variant {
             run_dir::read_json(&dir.join("results.json"))?;
         let mut error = error.or(undecided);
         let mut violated = Vec::new();
+        let mut waived = Vec::new();
         if verdict == Verdict::Invalid {
-            violated = Failure::read(dir)?.violated;
-            anyhow::ensure!(!violated.is_empty(), "the campaign is invalid, but names no property");
-            let waived = self.spec.waived_promises(&self.spec.plan(seed)?);
-            violated.retain(|claim| waived.iter().all(|promise| promise.claim() != claim));
+            let claims = Failure::read(dir)?.violated;
+            anyhow::ensure!(!claims.is_empty(), "the campaign is invalid, but names no property");
+            let promises = self.spec.waived_promises(&self.spec.plan(seed)?);
+            (waived, violated) = claims
+                .into_iter()
+                .partition(|claim| promises.iter().any(|promise| promise.claim() == claim));
         }
         if verdict == Verdict::Unknown || measurements.is_none() {
             error.get_or_insert_with(|| "the campaign was inconclusive".to_owned());
         }
-        Ok(Run { violated, error, measurements, ..Run::default() })
+        Ok(Run { violated, waived, error, measurements, ..Run::default() })
     }
 }
