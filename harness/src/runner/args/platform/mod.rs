@@ -88,7 +88,7 @@ impl Platform {
             Self::Hosts(_) => Some("the disks are on other hosts"),
             Self::Target(_) => Some("the harness cannot read a target's files"),
             Self::Running(_) => Some("the harness did not start the nodes"),
-            Self::Simulator => Some("the simulator checks its disks itself"),
+            Self::Simulator => Some("only real nodes have a disk audit"),
         }
     }
 
