@@ -171,8 +171,8 @@ fn durable_store_is_valid_in_what_can_be_judged() {
 }
 
 #[test]
-#[ignore = "slow: three campaigns"]
-fn outage_fails_an_sla_and_a_limit_on_write_gaps() {
+#[ignore = "slow: three campaigns, which other tests would stall"]
+fn outage_fails_an_sla_and_a_limit_on_write_gaps_on_an_idle_machine() {
     // The store refuses everything for most of the campaign, but stays linearizable.
     let refuse = r#"[ ! -f $TARGET_DIR/down ] || { echo '{"type":"fail"}'; continue; }"#;
     let target = REGISTERS
@@ -186,16 +186,9 @@ fn outage_fails_an_sla_and_a_limit_on_write_gaps() {
         ("--sla p90<1s", 1, "✗ SLA p90<1s missed"),
     ] {
         let flags = format!("--time-limit 7s --nemesis command --fault-every 2s {flag}");
-        // Other tests can starve a campaign, which then has no verdict.
-        for attempts_left in (0..3).rev() {
-            let dir = tempfile::tempdir().expect("a directory");
-            let Some((code, said)) = campaign_with(dir.path(), &target, &flags) else { return };
-            let is_stalled = code == 2 && said.contains("only while the machine stalled");
-            if !is_stalled || attempts_left == 0 {
-                assert!(code == expected && said.contains(line), "{said}");
-                break;
-            }
-        }
+        let dir = tempfile::tempdir().expect("a directory");
+        let Some((code, said)) = campaign_with(dir.path(), &target, &flags) else { return };
+        assert!(code == expected && said.contains(line), "{said}");
     }
 }
 
