@@ -17,7 +17,7 @@ use std::{
 
 use cartwheel_allocator as _;
 use cartwheel_client::{AddId, Addition, Cart, Client, Options, new_add_id};
-use cartwheel_node::{EngineKind, IS_OPTIMIZED, NodeConfig};
+use cartwheel_node::{EngineKind, NodeConfig};
 use cartwheel_protocol::bucket::{Bucket, BucketName, Conflict, Kind};
 use criterion::{
     BenchmarkGroup, BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group,
@@ -41,8 +41,7 @@ const KEYS_PER_CLIENT: u64 = 16;
 const VALUE: [u8; 100] = [0x5a; 100];
 
 const CART_CLIENTS: u64 = 4;
-/// An unoptimized build only tests that the benchmarks work; it needs minutes to fill large carts.
-const CART_ITEMS: [usize; 3] = if IS_OPTIMIZED { [1, 100, 900] } else { [1, 5, 20] };
+const CART_ITEMS: [usize; 3] = [1, 100, 900];
 
 #[derive(Clone, Copy)]
 struct Quorum {
@@ -120,6 +119,18 @@ impl Fixture {
         start.elapsed()
     }
 
+    /// Times `iterations` additions to each of some new carts with this many items.
+    fn time_additions(&self, items: usize, quorum: Quorum, iterations: u64) -> Duration {
+        let shoppers = (0..CART_CLIENTS).map(|_| Shopper::new(self, items));
+        let mut shoppers = self.runtime.block_on(join_all(shoppers));
+        let add = async |shopper: &mut &mut Shopper, _| shopper.add(self, quorum).await;
+        let elapsed = self.time(&mut shoppers, iterations, add);
+        for shopper in &shoppers {
+            self.runtime.block_on(shopper.assert_constant_size(self));
+        }
+        elapsed
+    }
+
     async fn put(&self, key: &[u8], options: &Options) {
         self.client.put(key, None, &VALUE, options).await.expect("the put succeeds");
     }
@@ -130,7 +141,7 @@ impl Fixture {
     }
 
     fn cart(&self, shopper: &Shopper, quorum: Quorum) -> Cart {
-        self.client.cart_with(shopper.cart.to_be_bytes(), quorum.options("carts"))
+        self.client.cart_with(shopper.cart.0.to_be_bytes(), quorum.options("carts"))
     }
 }
 
@@ -148,23 +159,21 @@ fn key(client: u64, iteration: u64) -> [u8; 8] {
 
 /// A client that keeps its cart at a constant size: each addition also removes the oldest item.
 ///
-/// A cart remembers up to 2,048 cancelled ids. That list is filled during setup, as in a long-lived
-/// cart; otherwise the stored object would grow with every iteration.
+/// The cart begins with 2,048 removals, as a long-lived one. It keeps all further ones too, so each
+/// sample has new carts.
 struct Shopper {
-    cart: u64,
+    cart: AddId,
     /// The items in the cart, oldest first.
     items: VecDeque<AddId>,
 }
 
 impl Shopper {
-    async fn new(fixture: &Fixture, cart: u64, items: usize) -> Self {
+    async fn new(fixture: &Fixture, items: usize) -> Self {
         let removed: Vec<_> = (0..Bucket::CANCELLED_BOUND).map(|_| new_add_id()).collect();
-        let shopper = Self { cart, items: (0..items).map(|_| new_add_id()).collect() };
-        let cart = fixture.cart(&shopper, ALL);
-        for add_id in &shopper.items {
-            cart.change(&[], &[addition(*add_id)]).await.expect("the addition succeeds");
-        }
-        cart.cancel(&removed).await.expect("the removal succeeds");
+        let shopper =
+            Self { cart: new_add_id(), items: (0..items).map(|_| new_add_id()).collect() };
+        let added: Vec<_> = shopper.items.iter().copied().map(addition).collect();
+        fixture.cart(&shopper, ALL).change(&removed, &added).await.expect("the change succeeds");
         shopper
     }
 
@@ -180,7 +189,6 @@ impl Shopper {
         let shown = fixture.cart(self, ALL).show().await.expect("the read succeeds");
         let items: usize = shown.items.iter().map(|item| item.additions.len()).sum();
         assert_eq!(items, self.items.len());
-        assert_eq!(shown.cancelled.len(), Bucket::CANCELLED_BOUND as usize);
     }
 }
 
@@ -225,24 +233,10 @@ fn cart_add(c: &mut Criterion) {
     let mut group = group(c, "cart_add", CART_CLIENTS);
     for engine in EngineKind::ON_DISK {
         for items in CART_ITEMS {
-            let mut started = None;
-            let start = || {
-                let fixture = Fixture::start(engine);
-                let shoppers = (0..CART_CLIENTS).map(|cart| Shopper::new(&fixture, cart, items));
-                let shoppers = fixture.runtime.block_on(join_all(shoppers));
-                (fixture, shoppers)
-            };
+            let fixture = LazyCell::new(|| Fixture::start(engine));
             for quorum in QUORUMS {
                 group.bench_function(quorum.id(&format!("{engine}/{items}-items")), |b| {
-                    let (fixture, shoppers) = started.get_or_insert_with(start);
-                    b.iter_custom(|iterations| {
-                        fixture.time(shoppers.iter_mut(), iterations, async |shopper, _| {
-                            shopper.add(fixture, quorum).await;
-                        })
-                    });
-                    for shopper in shoppers {
-                        fixture.runtime.block_on(shopper.assert_constant_size(fixture));
-                    }
+                    b.iter_custom(|iterations| fixture.time_additions(items, quorum, iterations));
                 });
             }
         }

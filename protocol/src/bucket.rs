@@ -70,7 +70,8 @@ pub struct Bucket {
     pub strict_r: u8,
     /// The minimum `w` of a strict request (Ws).
     pub strict_w: u8,
-    /// How many cancelled add_ids a cart remembers (K).
+    /// How many add_ids one change may cancel. A cart also refuses an unknown id that is older than
+    /// this many of its cancelled ones (C1).
     pub cancelled_bound: u32,
     /// The default read quorum.
     pub r: u8,

@@ -1,6 +1,10 @@
 //! Configuration of a replica: timeouts, page sizes and limits.
 
-use crate::{bucket::Bucket, id::ClusterId, limits::MAX_SIBLINGS};
+use crate::{
+    bucket::Bucket,
+    id::ClusterId,
+    limits::{MAX_REMOVALS, MAX_SIBLINGS},
+};
 
 /// A replica's settings, which are immutable while it runs.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -100,6 +104,9 @@ pub struct Config {
     pub max_siblings: usize,
     /// Maximum number of live additions to which a client may grow a cart.
     pub max_cart_entries: usize,
+    /// Number of unreaped removals at which a cart refuses new additions. Above twice as many, it
+    /// also refuses to cancel unknown ids. The refusal always quotes the default.
+    pub max_removals: usize,
     /// Maximum number of objects in one reap round.
     pub reap_page: usize,
     /// Number of failed reap rounds after which the rest of a page is skipped. Isolating one key
@@ -184,6 +191,7 @@ impl Config {
             max_loss_requests: 64,
             max_siblings: MAX_SIBLINGS,
             max_cart_entries: Bucket::MAX_CART_ENTRIES,
+            max_removals: MAX_REMOVALS,
             reap_page: 64,
             reap_tries: 16,
             reap_waits: 10,
@@ -215,6 +223,7 @@ impl Config {
             "read-all-one-in" => Some(&mut self.read_all_one_in),
             "max-siblings" => Some(&mut self.max_siblings),
             "max-cart-entries" => Some(&mut self.max_cart_entries),
+            "max-removals" => Some(&mut self.max_removals),
             "max-loss-requests" => Some(&mut self.max_loss_requests),
             "tree-page" => Some(&mut self.tree_page),
             "reap-page" => Some(&mut self.reap_page),

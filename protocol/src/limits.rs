@@ -16,8 +16,10 @@ pub const MAX_ADDITIONS: usize = 1_000;
 pub const MAX_QUANTITY: u32 = 1_000_000;
 /// The number of siblings at which a register refuses puts that resolve none of them.
 pub const MAX_SIBLINGS: usize = 64;
-/// How far the id of an addition may be ahead of the cluster's time, in milliseconds. A cart keeps
-/// the cancelled ids with the latest timestamps, so those from the future displace real ones (C1).
+/// The number of unreaped removals at which a cart refuses new additions (C1).
+pub const MAX_REMOVALS: usize = 65_536;
+/// How far the id of an addition may be ahead of the cluster's time, in milliseconds. Its removal
+/// cannot be reaped before that time has come (C1).
 pub const MAX_ID_LEAD_MS: u64 = 3_600_000;
 /// How far the id of a new addition may be behind the cluster's time, in milliseconds, if its cart
 /// is full of cancelled ids from the future (C1). It allows for a slow request and a slow clock.

@@ -124,7 +124,7 @@ mutants! {
     HintWithoutCancelled = "hint-without-cancelled" of "C1",
     /// A merge skips an addition that is already live under another dot.
     MergeKeepsOneEntry = "merge-keeps-one-entry" of "C1",
-    /// A merge trims `cancelled` to its bound before dropping the cancelled entries.
+    /// A merge keeps only the newest cancelled add_ids, although the others were not reaped.
     TrimCancelledTooEarly = "trim-cancelled-too-early" of "C1",
     /// A change with one known add_id is treated as a retry, and its other additions are skipped.
     KnownIdSkipsOthers = "known-id-skips-others" of "C1",
@@ -134,6 +134,14 @@ mutants! {
     FutureFloorApplies = "future-floor-applies" of "C1",
     /// A cart whose list is full of cancelled ids from the future accepts ids of any age.
     FutureIdsLiftFloor = "future-ids-lift-floor" of "C1",
+    /// A cart accepts additions however many removals it has.
+    RemovalLimitIgnored = "removal-limit-ignored" of "C1",
+    /// Cancelled ids from the future count towards a cart's limit of removals.
+    FutureIdsFillCart = "future-ids-fill-cart" of "C1",
+    /// A cart with twice its limit of removals refuses to cancel even its live additions.
+    FullCartRefusesRemovals = "full-cart-refuses-removals" of "C1",
+    /// A cart cancels an unknown id from the far future, which it could never reap.
+    FutureIdCancelled = "future-id-cancelled" of "C1",
     /// Concurrent settings of a line's quantity are added up.
     SettingsAddUp = "settings-add-up" of "C2",
     /// A line with a setting does not count its plain additions.
@@ -150,8 +158,6 @@ mutants! {
     SessionIgnoresFloor = "session-ignores-floor" of "C3",
     /// A read reports the reap floor from when it began, and misses a round that ran meanwhile.
     ReadReportsStaleFloor = "read-reports-stale-floor" of "C3",
-    /// A session keeps additions that are older than all in a full list of cancelled ids.
-    SessionIgnoresBound = "session-ignores-bound" of "C3",
     /// Acknowledgements are sent before the fsync.
     AckBeforeSync = "ack-before-sync" of "D1",
     /// A write that changes nothing is acknowledged without an fsync.

@@ -1,4 +1,4 @@
-//! The ids that a cart accepts once its list of cancellations is full (rule C1).
+//! The ids that a cart accepts once it has many cancellations (rule C1).
 
 use cartwheel_client::{AddId, Addition, Cart, Client, Error, Options, new_add_id, new_add_id_at};
 use cartwheel_protocol::{bucket::Bucket, object::Object, vector_clock::VersionVector};
@@ -16,7 +16,7 @@ fn options() -> Options {
     Options::bucket("carts").with_quorums(None, Some(3)).strict()
 }
 
-/// Returns as many ids with this timestamp as a cart remembers.
+/// Returns as many ids with this timestamp as one change may cancel.
 fn full_list(time_ms: u64) -> Vec<AddId> {
     (0..Bucket::CANCELLED_BOUND).map(|_| new_add_id_at(time_ms)).collect()
 }
@@ -31,14 +31,16 @@ async fn removed_item_stays_removed_and_wrong_clocks_block_no_addition() -> Resu
     });
     let now_ms = new_add_id().time_ms();
 
-    // A late retry is refused although the cart has forgotten its removal.
+    // A late retry has no effect, and an unknown id as old may have been displaced in 0.11.0.
     let ann = cart(&client, "ann");
     let milk = Addition::new(new_add_id_at(now_ms - 60_000), "milk", 1);
     ann.add_with_id(&milk).await?;
     ann.cancel(&full_list(now_ms - 30_000)).await?;
     ann.cancel(&[milk.add_id]).await?;
-    let refused = ann.add_with_id(&milk).await.expect_err("it is refused");
-    assert!(refused.floor().is_some_and(|floor| floor > milk.add_id), "{refused}");
+    ann.add_with_id(&milk).await?;
+    let rice = Addition::new(new_add_id_at(now_ms - 45_000), "rice", 1);
+    let refused = ann.add_with_id(&rice).await.expect_err("it is refused");
+    assert!(refused.floor().is_some_and(|floor| floor > rice.add_id), "{refused}");
     assert_eq!(ann.show().await?.items, []);
 
     // Ids from a wrong clock are replaced if they are new, and never removed unless they exist.
@@ -57,7 +59,6 @@ async fn removed_item_stays_removed_and_wrong_clocks_block_no_addition() -> Resu
     let bo = cart(&client, "bo");
     bo.add_with_id(&Addition::new(new_add_id(), "milk", 1)).await?;
     bo.cancel(&future[..1]).await?;
-    bo.cancel(&[milk.add_id]).await?;
     assert!(bo.add_with_id(&milk).await.expect_err("a late retry is refused").floor().is_some());
     Ok(())
 }

@@ -80,6 +80,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("contacts::MAX_DIALLED_BACK", Test("tests/membership/addresses.rs")),
     ("mod::LARGE_QUORUM", Test("src/membership/cluster_clock/tests.rs")),
     ("budget::MAX_BACKING_OFF", Test("src/client/retry/tests.rs")),
+    ("limits::MAX_REMOVALS", Test("tests/protocol/limits.rs")),
     ("bucket::MAX_LEN", Test("tests/protocol/limits.rs")),
     ("zone_name::MAX_LEN", Test("tests/membership/zones.rs")),
     ("mod::MAX_STARTS", Test("src/queue/tests.rs")),

@@ -232,6 +232,8 @@ impl Scenario {
         // A throttled link would take minutes for the largest objects.
         if !adversary.hangs_disks && (adversary.command_ppm > 0 || rng.chance(0.2)) {
             adversary.request_ppm = 2_000 * u64::from(cluster.gossip_every_ms);
+            // Only unusual requests reach this limit, and twice as many ids exceed any one request.
+            cluster.limits.insert("max-removals".to_owned(), 1_200);
         }
         if adversary.command_ppm > 0 {
             adversary.uses_all_commands = true;

@@ -15,6 +15,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, Spread},
     id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
+    membership::ClusterTime,
     membership::{ClusterClock, Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
     request::Request,
     ring::{Command, Member},
@@ -133,8 +134,8 @@ pub(crate) struct Shard {
     pub(crate) stale: Vec<Message>,
     /// The shard's current view.
     pub(crate) view: Option<Arc<View>>,
-    /// The cluster's time as the shard was last given it, in milliseconds.
-    pub(crate) time_ms: u64,
+    /// The cluster's time as the shard was last given it.
+    pub(crate) time: ClusterTime,
     /// The last epoch in which the shard caught up.
     pub(crate) caught_up: Option<Epoch>,
     /// The partners with which each tree was found equal in this view, and not written since.
@@ -158,7 +159,7 @@ impl Shard {
             syncs: VecDeque::new(),
             stale: Vec::new(),
             view: None,
-            time_ms: 0,
+            time: ClusterTime::default(),
             caught_up: None,
             equal: BTreeSet::new(),
             reads: SloppyReads::default(),

@@ -93,7 +93,6 @@ impl World {
     }
 
     /// Returns a setting among these additions, and another of them that it should have replaced.
-    /// A cart that has forgotten the cancellation is excused (rule C1).
     pub(super) fn unreplaced(
         &self,
         live: &[&Addition],
@@ -103,11 +102,7 @@ impl World {
         let mut settings = ops().filter_map(|op| self.ghost.write(op)).filter(|w| w.replaces != 0);
         settings.find_map(|setting| {
             observer.exercise(Property::SettingsReplaceAdditions.into());
-            let is_left = |of: &Op| {
-                setting.replaces & of.bit() != 0
-                    && !self.ghost.may_be_evicted(self.setup.plan.add_id(*of))
-            };
-            Some((setting.op, ops().find(is_left)?))
+            Some((setting.op, ops().find(|of| setting.replaces & of.bit() != 0)?))
         })
     }
 
@@ -207,15 +202,10 @@ impl World {
             if is_live || !self.ghost.is_cancelled(add_id) || self.has_removed(op.client, add_id) {
                 continue;
             }
-            let is_covered = self.ghost.dots_of(add_id.0).any(|dot| cart.seen().covers(dot));
             let how = if cart.cancelled().contains(&add_id) {
                 Witness::SessionFoundCancelled
-            } else if !knows_floor {
-                continue;
-            } else if self.ghost.reaped.cancelled.contains(&add_id) {
+            } else if knows_floor && self.ghost.reaped.cancelled.contains(&add_id) {
                 Witness::SessionFoundReaped
-            } else if is_covered || self.ghost.has_cancelled(cart, add_id) {
-                Witness::SessionFoundEvicted
             } else {
                 continue;
             };
@@ -227,14 +217,12 @@ impl World {
     }
 
     /// Returns the additions that a client's session must show: the acknowledged ones, unless
-    /// somebody has removed them, or the cart could have forgotten a removal of them.
+    /// somebody has removed them, or a removal of them could have been reaped.
     fn promised_to(&self, client: u8) -> impl Iterator<Item = Op> {
         let floor = self.reap_views.iter().filter_map(|round| round.view.reaped().floor).max();
         self.sent_by(client, WriteStatus::Acknowledged).filter(move |of| {
             let add_id = self.setup.plan.add_id(*of);
-            !self.ghost.is_cancelled(add_id)
-                && Some(add_id) > floor
-                && !self.ghost.may_be_evicted(add_id)
+            !self.ghost.is_cancelled(add_id) && Some(add_id) > floor
         })
     }
 

@@ -7,6 +7,7 @@ use cartwheel_protocol::{
     Compared, CopyPage, CopyQuery, Effect, FreeSpace, Input, Report, TreeId,
     bucket::Kind,
     id::{AddId, Incarnation, NodeId},
+    membership::ClusterTime,
     object::{Addition, Value},
     reap_page::Reaped,
     record::{HintTargets, Record, Storage as _, Stored},
@@ -79,13 +80,7 @@ fn write_at(world: &mut World, at: usize, key: RecordKey, record: Record) {
     disk.write(key, Some(record));
     let batch = disk.end_step(Vec::new()).expect("something was written");
     disk.sync();
-    let written = Written {
-        batch,
-        drops_hint: false,
-        forgets_cancel: false,
-        repairs_record: false,
-        reaped: Vec::new(),
-    };
+    let written = Written { batch, drops_hint: false, repairs_record: false, reaped: Vec::new() };
     world.check_written(at, &written, &mut ());
 }
 
@@ -319,16 +314,6 @@ fn owners_that_differ_when_quiet_are_detected() {
     let mut world = done(Kind::Register, &[]);
     store(&mut world, object(Vec::new(), &[AddId(1)]));
     assert_eq!(world.violation(), Some(Property::QuiescentReplicasAgree));
-}
-
-#[test]
-fn too_many_cancelled_ids_are_detected() {
-    let plan = WorldPlan::new(2, 0, Kind::Cart).cancelled_bound(1);
-    let mut world = World::new(&plan, None);
-    store(&mut world, object(Vec::new(), &[AddId(1)]));
-    assert_ne!(world.violation(), Some(Property::LimitsHold));
-    store(&mut world, object(Vec::new(), &[AddId(1), AddId(2)]));
-    assert_eq!(world.violation(), Some(Property::LimitsHold));
 }
 
 #[test]
@@ -610,7 +595,8 @@ fn reported(world: &World, node: NodeId, view: &View, report: Report) -> Option<
     let step = claims::Step {
         node,
         view,
-        time_ms: 0,
+        time: ClusterTime::default(),
+        config: world.hosts[0].replica.as_ref().expect("it runs").config(),
         input: &Input::Space(FreeSpace::Ample),
         effects: &[Effect::Report(report)],
         written: &[(world.setup.keys[0].clone(), Stored::Absent)],

@@ -302,7 +302,7 @@ fn resurrected_addition(world: &World) -> Option<String> {
         let op = write.op;
         let additions = world.owner_copies(world.record_key(op)).next()?;
         let mut ids = additions.entries().iter().map(|(_, entry)| id_of(entry));
-        let old = write_name(ids.find(|id| world.undoes_cancel(write, AddId(*id)))?);
+        let old = write_name(ids.find(|id| write.cancels.contains(&AddId(*id)))?);
         Some(format!("The cluster is quiescent, and its owners store {old}, which {op} cancelled."))
     })
 }

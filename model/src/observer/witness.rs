@@ -84,8 +84,6 @@ pub enum Witness {
     Replaced,
     /// A node created a second actor for a key within one incarnation.
     FreshActor,
-    /// A cart forgot the oldest of its cancelled add_ids.
-    CancelledBound,
     /// A read showed two settings of a quantity.
     ConcurrentSettings,
     /// A read showed a setting and a plain addition.
@@ -102,8 +100,6 @@ pub enum Witness {
     SessionFoundCancelled,
     /// A session read after another client's cancellation of its addition was reaped.
     SessionFoundReaped,
-    /// A session read a cart that had evicted another client's cancellation of its addition.
-    SessionFoundEvicted,
     /// A request with a foreign context was refused.
     ForeignRefused,
     /// A request was refused because too many were in progress.
@@ -166,7 +162,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 76] = [
+    pub const ALL: [Self; 74] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -204,7 +200,6 @@ impl Witness {
         Self::Cancelled,
         Self::Replaced,
         Self::FreshActor,
-        Self::CancelledBound,
         Self::ConcurrentSettings,
         Self::AdditionBesideSetting,
         Self::SettingAfterUnknown,
@@ -213,7 +208,6 @@ impl Witness {
         Self::SessionHid,
         Self::SessionFoundCancelled,
         Self::SessionFoundReaped,
-        Self::SessionFoundEvicted,
         Self::ForeignRefused,
         Self::Overloaded,
         Self::TooManySiblings,
@@ -287,7 +281,6 @@ impl Witness {
             Self::Cancelled => "a cancelled addition is gone",
             Self::Replaced => "a replaced value is gone",
             Self::FreshActor => "a node opens a second actor",
-            Self::CancelledBound => "a cart forgets a cancelled id",
             Self::ConcurrentSettings => "concurrent settings are shown",
             Self::AdditionBesideSetting => "an addition counts beside a setting",
             Self::SettingAfterUnknown => "a setting follows an unknown outcome",
@@ -296,7 +289,6 @@ impl Witness {
             Self::SessionHid => "a session hides an addition",
             Self::SessionFoundCancelled => "a session finds its addition cancelled",
             Self::SessionFoundReaped => "a session finds its addition reaped",
-            Self::SessionFoundEvicted => "a session finds a cancellation evicted",
             Self::ForeignRefused => "a foreign context is refused",
             Self::Overloaded => "a node is overloaded",
             Self::TooManySiblings => "too many siblings refuse a put",
@@ -333,7 +325,12 @@ impl Witness {
 impl Witness {
     /// The witness with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|witness| witness.name() == name)
+        match name {
+            // Released presets have these names. Only a reap makes a cart forget an id.
+            "a cart forgets a cancelled id" => Some(Self::Reaped),
+            "a session finds a cancellation evicted" => Some(Self::SessionFoundReaped),
+            _ => Self::ALL.into_iter().find(|witness| witness.name() == name),
+        }
     }
 
     /// Returns the step of a transfer (rule H4) or the response to a cart's change (rule V3) that

@@ -295,7 +295,7 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           tree-page reap-page max-marks repair-parallel max-pending max-replied \
                           max-object-bytes large-object-bytes page-bytes key-owners slow-clock \
                           no-reduction session eager-bytes node-config idle drawn voters without \
-                          digest-read-bytes";
+                          digest-read-bytes max-removals";
 
 /// Returns the error for a key that is among neither the `keys` nor the `budgets` of a model.
 fn unknown(key: &str, keys: &str, budgets: &[Budget]) -> ErrorMessage {

@@ -166,16 +166,6 @@ impl Disk {
         before.any(|record| record.hint_targets.is_some())
     }
 
-    /// Whether the step in progress makes a cart forget a cancelled add_id.
-    pub(crate) fn forgets_cancel(&self) -> bool {
-        self.open.iter().any(|(key, cell)| {
-            let after = cell.as_ref().and_then(|cell| cell.record()).map(|r| r.object.cancelled());
-            let before = self.cell_before(key).and_then(Cell::record).map(|r| r.object.cancelled());
-            let (Some(after), Some(before)) = (after, before) else { return false };
-            before.iter().any(|add_id| after.binary_search(add_id).is_err())
-        })
-    }
-
     /// Ends the step in progress and returns its writes as one batch, unless it has neither writes
     /// nor sync tokens.
     pub(crate) fn end_step(&mut self, tokens: Vec<SyncToken>) -> Option<Hashed<Batch>> {

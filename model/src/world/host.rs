@@ -6,6 +6,7 @@ use cartwheel_properties::claims::{HintReceipts, SloppyReads};
 use cartwheel_protocol::{
     Config, FreeSpace, Input, Replica, Timer,
     id::{Incarnation, NodeId},
+    membership::ClusterTime,
     membership::{IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, Progress, Run},
     view::ViewId,
 };
@@ -62,7 +63,7 @@ pub(crate) struct Copy {
 
 impl Host {
     /// The cluster's time, which stands still: 100 days. A later timestamp is from the future.
-    pub(crate) const TIME_MS: u64 = 100 * 86_400_000;
+    pub(crate) const TIME: ClusterTime = ClusterTime { unix_ms: 100 * 86_400_000, is_agreed: true };
 
     /// A node that has never run.
     pub(crate) fn new() -> Self {
@@ -93,7 +94,7 @@ impl Host {
         self.starts += 1;
         let incarnation = Incarnation(id.0 * 16 + u64::from(self.starts));
         let mut replica = Replica::new(id, incarnation, Arc::clone(config));
-        replica.step(&mut self.disk, Input::Time(Self::TIME_MS), &mut Vec::new());
+        replica.step(&mut self.disk, Input::Time(Self::TIME), &mut Vec::new());
         self.replica = Some(replica);
     }
 

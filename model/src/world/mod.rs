@@ -283,7 +283,6 @@ impl World {
             observer.note(Witness::BudgetsSpent);
         }
         self.sync_safe_disks(observer);
-        self.note_forgettable_cancels();
         self.maybe_promise_zones(observer);
     }
 
@@ -473,12 +472,6 @@ impl World {
         let id = self.setup.nodes[at];
         let turn = self.turn(at, cause);
         let mut last_input = None;
-        if let Cause::Message(packet) = cause
-            && self.races_forgotten_cancel(at, &packet.message, &turn)
-        {
-            self.mark_dirty();
-        }
-
         self.hosts[at] = turn.host.clone();
         self.record_reaped(at, &turn);
 

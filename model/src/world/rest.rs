@@ -2,15 +2,14 @@
 //! have converged.
 
 use cartwheel_protocol::{
-    Content, Message, Sum, Timer, TreeId,
-    bucket::Bucket,
+    Sum, Timer, TreeId,
     id::AddId,
     key::RecordKey,
     object::{Entry, Object},
     vector_clock::Dot,
 };
 
-use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries, turn::Turn};
+use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries};
 
 impl World {
     /// Whether an operation has finished, with whatever outcome.
@@ -46,40 +45,6 @@ impl World {
             && self.is_at_rest()
             && self.hosts().all(is_intact)
             && !self.has_hints()
-    }
-
-    /// Whether a message may make the owners diverge until a repair, because a cancelled id is too
-    /// old for a full list (rules V3, C1). Either the addition arrives after its cancellation, or
-    /// it is removed here by a sender that has not seen it.
-    pub(super) fn races_forgotten_cancel(&self, at: usize, message: &Message, turn: &Turn) -> bool {
-        // No preset has enough tasks to fill a list of the default size.
-        if self.setup.bucket.cancelled_bound >= Bucket::CANCELLED_BOUND {
-            return false;
-        }
-        let Some((_, copies)) = message.copies(self.setup.nodes[at]) else { return false };
-        let base = match message.content() {
-            Some(Content::Write { carried, .. }) => carried.base,
-            Some(_) | None => None,
-        };
-
-        self.setup.keys.iter().any(|key| {
-            let before = stored_object(&self.hosts[at], key);
-            let after = stored_object(&turn.host, key);
-            let arrives_late = |(dot, entry): &(Dot, Entry)| {
-                let add_id = AddId(id_of(entry));
-                !before.seen().covers(*dot)
-                    && self.ghost.is_cancelled(add_id)
-                    && self.ghost.may_be_evicted(add_id)
-            };
-            let is_removed_unseen = |(dot, entry): &(Dot, Entry)| {
-                let add_id = AddId(id_of(entry));
-                let mut cancelling = copies.iter().filter(|of| of.cancelled().contains(&add_id));
-                !after.knows(add_id)
-                    && cancelling.any(|copy| !base.unwrap_or(copy.seen()).covers(*dot))
-            };
-            after.entries().iter().any(arrives_late)
-                || before.entries().iter().any(is_removed_unseen)
-        })
     }
 
     /// Whether any node holds a hint.

@@ -60,7 +60,6 @@ pub(crate) enum Act {
 pub(crate) struct Written {
     pub(crate) batch: Hashed<Batch>,
     pub(crate) drops_hint: bool,
-    pub(crate) forgets_cancel: bool,
     pub(crate) repairs_record: bool,
     /// The objects that a reap round replaced.
     pub(crate) reaped: Vec<Replacement>,
@@ -212,10 +211,9 @@ impl Host {
         // These describe the step's writes, so they are read before the step ends.
         let drops_hint = self.disk.drops_hint();
         let repairs_record = self.disk.repairs_record();
-        let forgets_cancel = self.disk.forgets_cancel();
         let reaped = self.disk.replacements().filter(|_| reaps).collect();
         if let Some(batch) = self.disk.end_step(tokens) {
-            let written = Written { batch, drops_hint, forgets_cancel, repairs_record, reaped };
+            let written = Written { batch, drops_hint, repairs_record, reaped };
             acts.push(Act::Write(written));
         }
 
@@ -240,8 +238,10 @@ impl Host {
         let storage = &self.disk;
         let written = &storage.overwritten();
         let durable = &|key: &_| storage.read_durable(key);
-        let time_ms = Self::TIME_MS;
-        let step = claims::Step { node, view, time_ms, input, effects, written, storage, durable };
+        let time = Self::TIME;
+        let config = replica.config();
+        let step =
+            claims::Step { node, view, time, config, input, effects, written, storage, durable };
         step.check()?;
         let may_be_corrupted = setup.plan.budgets.left(Budget::Corrupt) > 0;
         claims::check_hint_count(replica, view, storage, may_be_corrupted)?;

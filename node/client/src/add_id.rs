@@ -11,8 +11,8 @@ use crate::error::Error;
 /// Checks that `add_id` is a UUIDv7 whose timestamp is at most an hour after `now`, the cluster's
 /// time since the Unix epoch. If that is unknown, only the version is checked.
 ///
-/// A cart remembers the cancelled ids with the latest timestamps, so ids with random or future
-/// timestamps would displace real removals.
+/// A removal is reaped by the timestamp of its id, so a cart would keep one with a random or future
+/// timestamp for good.
 ///
 /// # Errors
 /// Returns [`Error::Invalid`] with a message that says what to send.

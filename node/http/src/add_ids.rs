@@ -52,8 +52,8 @@ pub(crate) async fn check_sku(cart: &Cart, sku: &str, remove: &[AddId]) -> Resul
     Err(bad_request(&format!("add_id {id} belongs to another item than {sku:?}")))
 }
 
-/// Refuses the removal of random or future ids, which would displace real cancellations, unless the
-/// cart knows them. Only such ids cause a read.
+/// Refuses the removal of random or future ids, which could not be reaped, unless the cart knows
+/// them. Only such ids cause a read.
 pub(crate) async fn check_removable(
     api: &Api,
     cart: &Cart,

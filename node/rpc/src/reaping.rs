@@ -40,10 +40,10 @@ pub struct ReapSeen {
     pub runs: u64,
     /// The progress of the current run, from 0 to 1,000, or `None` if there is none.
     pub permille: Option<u32>,
-    /// The number of completed rounds in the current or last run.
+    /// The number of rounds that have reaped something in the current or last run.
     pub rounds: u64,
-    /// The number of pages in which this run skipped keys, because their replicas differ, the
-    /// view kept changing or a clock is far behind.
+    /// The number of pages in which this run skipped keys, because they changed, their replicas
+    /// differ, the view kept changing or a clock is far behind.
     pub given_up: u64,
     /// Why the last run ended.
     pub end: Option<ReapEnd>,

@@ -43,7 +43,7 @@ impl SharedClock {
     }
 
     /// Returns the time that the shards give to their replicas.
-    pub(crate) fn replica_time(&self) -> u64 {
+    pub(crate) fn replica_time(&self) -> ClusterTime {
         self.clock.borrow().replica_time(self.local())
     }
 

@@ -107,7 +107,7 @@ impl Threads {
             core: Arc::new(CoreConfig { max_timeout_ms: NEVER_MS, ..CoreConfig::new(CLUSTER) }),
             engine: engine.clone(),
             trees: KeptTrees::default(),
-            time: Arc::new(|| 0),
+            time: Arc::new(Default::default),
             fail_stop: Arc::new(|reason| panic!("the node stopped: {reason}")),
         };
         let config = NodeConfig { shards: 1, ..NodeConfig::default() };

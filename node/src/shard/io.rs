@@ -12,7 +12,7 @@ use cartwheel_driver::{
 };
 use cartwheel_protocol::{
     BarrierStatus, CopyPage, CopyQuery, Effect, Input, Message, Priority, Replica, Report,
-    id::NodeId, key::RecordKey, queue, request::Response,
+    id::NodeId, key::RecordKey, membership::ClusterTime, queue, request::Response,
 };
 use tokio::sync::oneshot;
 
@@ -90,7 +90,7 @@ impl<O: Outbound> Io for NodeIo<O> {
         self.started.elapsed()
     }
 
-    fn cluster_time_ms(&mut self) -> u64 {
+    fn cluster_time(&mut self) -> ClusterTime {
         (self.parts.time)()
     }
 

@@ -26,14 +26,12 @@ fn merge_carts(c: &mut Criterion) {
     for size in CARTS {
         group.bench_function(BenchmarkId::new("one-more", size.name), |b| {
             let stored = cart(size, 1);
-            let newer =
-                stored.change(policy, &[], Some((dot(size.items, 1), Seeded::new(7).addition())));
+            let newer = stored.change(&[], Some((dot(size.items, 1), Seeded::new(7).addition())));
             b.iter(|| black_box(&stored).merge(black_box(&newer), policy));
         });
         group.bench_function(BenchmarkId::new("nothing-new", size.name), |b| {
             let stored = cart(size, 1);
-            let newer =
-                stored.change(policy, &[], Some((dot(size.items, 1), Seeded::new(7).addition())));
+            let newer = stored.change(&[], Some((dot(size.items, 1), Seeded::new(7).addition())));
             b.iter(|| black_box(&newer).merge(black_box(&stored), policy));
         });
         group.bench_function(BenchmarkId::new("apart", size.name), |b| {
@@ -46,7 +44,6 @@ fn merge_carts(c: &mut Criterion) {
 }
 
 fn change_carts(c: &mut Criterion) {
-    let policy = policy(Kind::Cart);
     let mut group = c.benchmark_group("change/cart");
     for size in CARTS {
         group.bench_function(BenchmarkId::new("add", size.name), |b| {
@@ -54,13 +51,13 @@ fn change_carts(c: &mut Criterion) {
             let added = Seeded::new(7).addition();
             b.iter(|| {
                 let add = Some((dot(size.items, 1), added.clone()));
-                black_box(&stored).change(policy, &[], add)
+                black_box(&stored).change(&[], add)
             });
         });
         group.bench_function(BenchmarkId::new("cancel", size.name), |b| {
             let stored = cart(size, 1);
             let add_id = stored.additions()[size.items as usize / 2].add_id;
-            b.iter(|| black_box(&stored).change(policy, black_box(&[add_id]), None));
+            b.iter(|| black_box(&stored).change(black_box(&[add_id]), None));
         });
         group.bench_function(BenchmarkId::new("show", size.name), |b| {
             let stored = cart(size, 1);

@@ -1,5 +1,5 @@
 //! Admission of writes: keeps a new write from being stored with an old timestamp, which would make
-//! it expire early, or with an id from the future, whose cancellation would displace real ones.
+//! it expire early, or with an id from the future, whose cancellation could not be reaped.
 
 use crate::{
     bucket::Bucket,
@@ -15,7 +15,7 @@ use crate::{
 ///
 /// # Errors
 /// [`Refusal::TooOld`] with the current time if an addition's id is too far ahead of an agreed
-/// time. A removal is never refused, because the cart may have such an id.
+/// time. A removal is left to its coordinator, which knows whether the cart has such an id.
 ///
 /// Only in an expiring bucket: [`Refusal::TooOld`] if an add_id is older than half the period, and
 /// [`Refusal::NotReady`] if the node cannot rule that out, or cannot check its own clock. That

@@ -13,6 +13,7 @@ use crate::{
     invariants::invariant,
     key::{Partition, RecordKey, Shard},
     latency::{self, Latency},
+    membership::ClusterTime,
     message::{Body, Message},
     record::Storage,
     replica::{
@@ -44,8 +45,8 @@ pub(crate) struct Env<'a> {
     pub(crate) latencies: &'a BTreeMap<NodeId, Latency>,
     /// The level of free disk space.
     pub(crate) space: FreeSpace,
-    /// The cluster's time, in milliseconds since the Unix epoch.
-    pub(crate) time_ms: u64,
+    /// The cluster's time.
+    pub(crate) time: ClusterTime,
     /// The known corrupt records. Any read may add to them.
     pub(crate) marks: &'a mut Marks,
     pub(crate) loss_requests: &'a mut LossRequests,

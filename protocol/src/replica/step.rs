@@ -7,6 +7,7 @@ use crate::{
     id::{AddId, NodeId, RequestId},
     key::{Key, Partition},
     latency::Latency,
+    membership::ClusterTime,
     merkle::TreeId,
     message::Message,
     replica::repair::barrier::PassScope,
@@ -74,10 +75,10 @@ pub enum Input {
     },
     /// The level of free disk space has changed (H2). The initial level is [`FreeSpace::Ample`].
     Space(FreeSpace),
-    /// The cluster's time in milliseconds since the Unix epoch, from
+    /// The cluster's time, from
     /// [`ClusterClock::replica_time`](crate::membership::ClusterClock::replica_time). It has no
-    /// effects, and only keeps a cart that is full of future ids writable (C1).
-    Time(u64),
+    /// effects, and only tells a cart which ids are from the future (C1).
+    Time(ClusterTime),
     /// Starts a reap run over the partitions whose first owner is this node (T1), unless one is in
     /// progress. [`Report::ReapEnded`] reports its end.
     Reap(ReapRun),
@@ -270,10 +271,10 @@ pub enum Report {
         end: ReapEnd,
         /// The partition at which an interrupted run can be resumed.
         partition: Partition,
-        /// The number of finished rounds.
+        /// The number of rounds that have reaped something.
         rounds: u32,
-        /// The number of pages in which keys were skipped, because their replicas differ or the
-        /// view kept changing.
+        /// The number of pages in which keys were skipped, because they changed, their replicas
+        /// differ or the view kept changing.
         given_up: u32,
     },
     /// An anti-entropy exchange has ended.
@@ -356,7 +357,9 @@ impl fmt::Display for Input {
                 write!(f, "{node} reads in {read_ms} ms and writes in {write_ms} ms")
             }
             Self::Barrier(scope) => write!(f, "barrier pass over {scope}"),
-            Self::Time(unix_ms) => write!(f, "time {unix_ms} ms"),
+            Self::Time(ClusterTime { unix_ms, is_agreed }) => {
+                write!(f, "time {unix_ms} ms{}", if *is_agreed { "" } else { ", not agreed" })
+            }
             Self::Space(FreeSpace::Ample) => f.write_str("space free"),
             Self::Space(FreeSpace::Short) => f.write_str("space short"),
             Self::Space(FreeSpace::Critical) => f.write_str("space critical"),

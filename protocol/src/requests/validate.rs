@@ -3,8 +3,12 @@
 use crate::{
     bucket::{Bucket, Kind},
     config::Config,
+    id::AddId,
     key::RecordKey,
-    limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
+    limits::{
+        MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_REMOVALS, MAX_SKU, MAX_VALUE,
+    },
+    membership::ClusterTime,
     requests::request::{Access, Operation, Refusal, Request},
     versions::{
         context::Binding,
@@ -169,6 +173,50 @@ pub(crate) fn check_cart(
     // An addition that was coordinated twice has two entries, and counts once.
     if kept.additions().len() + added > limit.max(before.additions().len()) {
         return Err(Refusal::CartFull(limit));
+    }
+    Ok(())
+}
+
+/// Checks that a cart has fewer than `limit` removals, before it takes additions up to `newest`.
+///
+/// Ids from the future cannot be reaped, and must not block the cart. They count only against an
+/// addition that is at least as far ahead, which keeps a fast clock from growing the cart freely.
+pub(crate) fn check_removals(
+    cart: &Object,
+    newest: AddId,
+    time: ClusterTime,
+    limit: usize,
+) -> Result<(), Refusal> {
+    let until_ms = time.unix_ms.max(newest.time_ms());
+    mutant!(FutureIdsFillCart, let until_ms = u64::MAX);
+    let removals = cart.cancelled().partition_point(|add_id| add_id.time_ms() <= until_ms);
+    mutant!(RemovalLimitIgnored, let removals = 0);
+    if removals >= limit {
+        return Err(Refusal::CartFull(MAX_REMOVALS));
+    }
+    Ok(())
+}
+
+/// Checks that a cart may take on the ids in `cancel` that it does not know. The others need no
+/// check, because their additions have passed one.
+pub(crate) fn check_cancel(
+    cart: &Object,
+    cancel: &[AddId],
+    time: ClusterTime,
+    limit: usize,
+) -> Result<(), Refusal> {
+    let is_unknown = |add_id: &AddId| {
+        mutant!(FullCartRefusesRemovals, return true);
+        !cart.knows(*add_id)
+    };
+    let mut future = cancel.iter().filter(|add_id| add_id.is_ahead_of(time.unix_ms));
+    let has_time = time.is_agreed;
+    mutant!(FutureIdCancelled, let has_time = false);
+    if has_time && future.any(is_unknown) {
+        return Err(Refusal::TooOld(AddId::first_at(time.unix_ms)));
+    }
+    if cart.cancelled().len() > limit.saturating_mul(2) && cancel.iter().any(is_unknown) {
+        return Err(Refusal::CartFull(MAX_REMOVALS));
     }
     Ok(())
 }

@@ -8,9 +8,10 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketError, BucketName, Conflict, Kind},
     id::{AddId, NodeId},
     key::Partitions,
-    object::Addition,
+    object::{Addition, Object},
     request::{Operation, Refusal, Request, Response},
     ring::{Command, Layout, LayoutError, Member},
+    vector_clock::VersionVector,
 };
 use cartwheel_simulator::scripted::{Replicas, Setup};
 
@@ -60,6 +61,16 @@ fn limits_are_exact() {
     }
 }
 
+#[test]
+fn cart_at_its_limit_of_removals_takes_additions_after_a_reap() {
+    let mut cluster = with_removals(65_536);
+    let addition = change(0, [item(100_000)]);
+    let refusal = send_to(&mut cluster, addition.clone()).expect_err("the cart is full");
+    assert!(refusal.to_string().contains("cartwheel reap"), "{refusal}");
+    cluster.reap(COORDINATOR, Some(AddId(2)));
+    assert_eq!(send_to(&mut cluster, addition), Ok(()));
+}
+
 fn request_limits() -> Vec<Limit> {
     let key_bytes = |len| send(write(&"k".repeat(len), 1));
     let sku_bytes = |len| send(change(0, [Addition { sku: "s".repeat(len).into(), ..item(1) }]));
@@ -94,6 +105,15 @@ fn request_limits() -> Vec<Limit> {
             let mut cluster = cluster(|_| {});
             send_to(&mut cluster, change(0, (1..count).map(item))).expect("the cart has room");
             send_to(&mut cluster, change(0, [item(count)]))
+        }),
+        limit(
+            "removals before an addition",
+            [65_535, 65_536],
+            Refusal::CartFull(65_536),
+            |count| send_to(&mut with_removals(count), change(0, [item(count + 2)])),
+        ),
+        limit("removals before another", [131_072, 131_073], Refusal::CartFull(65_536), |count| {
+            send_to(&mut with_removals(count), change(1, []))
         }),
         limit("siblings", [64, 65], Refusal::TooManySiblings(64), |count| {
             let mut cluster = cluster(|_| {});
@@ -188,6 +208,16 @@ fn cluster(configure: fn(&mut Config)) -> Replicas {
     let mut setup = Setup::default();
     configure(&mut setup.config);
     Replicas::new(&setup)
+}
+
+/// Returns a cluster whose cart has cancelled `count` ids from 2 on. A restore is never refused.
+fn with_removals(count: usize) -> Replicas {
+    let cancelled = (2..).take(count).map(AddId).collect();
+    let object = Object::from_parts(VersionVector::default(), Vec::new(), cancelled);
+    let restore = sloppy(key("carts", "c"), Operation::Restore { restore: None, object });
+    let mut cluster = cluster(|_| {});
+    send_to(&mut cluster, restore).expect("it is restored");
+    cluster
 }
 
 fn read() -> Request {

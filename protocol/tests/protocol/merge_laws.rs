@@ -21,11 +21,6 @@ use proptest::{
 
 use crate::support::history::{Shape, Step, World};
 
-/// A bound on cancelled ids that no generated history reaches.
-const WIDE: u32 = 64;
-/// A bound on cancelled ids that nearly all histories exceed.
-const NARROW: u32 = 2;
-
 /// A property that is checked against one history.
 type Law = fn(Shape, &[Step]) -> TestCaseResult;
 
@@ -45,7 +40,7 @@ fn add_id(entry: &Entry) -> Option<AddId> {
 }
 
 /// A naive reference implementation of the merge.
-fn merge_by_definition(a: &Object, b: &Object, bound: usize) -> Object {
+fn merge_by_definition(a: &Object, b: &Object) -> Object {
     let left = live(a);
     let right = live(b);
     let cancelled: BTreeSet<AddId> = a.cancelled().iter().chain(b.cancelled()).copied().collect();
@@ -58,11 +53,10 @@ fn merge_by_definition(a: &Object, b: &Object, bound: usize) -> Object {
         }
     }
     let seen = a.seen().dots().iter().chain(b.seen().dots());
-    let newest = cancelled.into_iter().rev().take(bound).collect();
     Object::from_parts(
         VersionVector::from_dots(seen.copied()),
         entries.into_iter().collect(),
-        newest,
+        cancelled.into_iter().collect(),
     )
 }
 
@@ -118,12 +112,11 @@ fn is_monotone(shape: Shape, history: &[Step]) -> TestCaseResult {
 /// The merge agrees with the reference implementation.
 fn follows_its_definition(shape: Shape, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, history);
-    let bound = if let Shape::Cart(bound) = shape { bound as usize } else { usize::MAX };
     let states = sample(&world);
     for a in &states {
         for b in &states {
             let merged = a.merge(b, world.policy);
-            prop_assert_eq!(merged, merge_by_definition(a, b, bound), "{} and {}", a, b);
+            prop_assert_eq!(merged, merge_by_definition(a, b), "{} and {}", a, b);
         }
     }
     Ok(())
@@ -147,17 +140,6 @@ fn shows_what_was_not_cancelled(shape: Shape, history: &[Step]) -> TestCaseResul
     Ok(())
 }
 
-/// The merge of all replicas contains every addition that was never cancelled. Cancelled ones may
-/// reappear once the bound on cancelled ids is exceeded.
-fn loses_nothing(shape: Shape, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, history);
-    let live_add_ids = live_add_ids(&world.merged());
-    for add_id in world.added.difference(&world.cancelled) {
-        prop_assert!(live_add_ids.contains(add_id), "{} is lost", add_id);
-    }
-    Ok(())
-}
-
 /// Replicas that merge each other's states converge to a fixed point.
 fn converges(shape: Shape, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, history);
@@ -172,21 +154,6 @@ fn converges(shape: Shape, history: &[Step]) -> TestCaseResult {
     for copy in &copies {
         prop_assert_eq!(copy, &copies[0]);
         prop_assert_eq!(&copy.merge(&copies[0], world.policy), &copies[0]);
-    }
-    Ok(())
-}
-
-/// A merge drops every addition that either side has cancelled, even if the bound evicts its id.
-fn drops_what_either_side_cancelled(shape: Shape, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, history);
-    let states = sample(&world);
-    for a in &states {
-        for b in &states {
-            let live_add_ids = live_add_ids(&a.merge(b, world.policy));
-            for add_id in a.cancelled().iter().chain(b.cancelled()) {
-                prop_assert!(!live_add_ids.contains(add_id), "{} of {} and {}", add_id, a, b);
-            }
-        }
     }
     Ok(())
 }
@@ -212,16 +179,16 @@ fn puts_exactly(shape: Shape, history: &[Step]) -> TestCaseResult {
 
 /// A cart change removes exactly the listed additions, remembers their ids, and adds its own entry.
 fn changes_exactly(shape: Shape, history: &[Step]) -> TestCaseResult {
-    each_write(shape, history, |policy, before, other| {
+    each_write(shape, history, |_, before, other| {
         // Some of these are in the cart, and some are not.
         let named: Vec<AddId> =
             live_add_ids(other).into_iter().step_by(2).chain([AddId(77)]).collect();
         let fresh = fresh_dot(before, other);
         let added = Addition::new(AddId(99), "new", 1);
-        let after = before.change(policy, &named, Some((fresh, added.clone())));
+        let after = before.change(&named, Some((fresh, added.clone())));
         let mut expected = live(before);
         expected.retain(|_, entry| add_id(entry).is_none_or(|id| !named.contains(&id)));
-        prop_assert_eq!(&live(&before.change(policy, &named, None)), &expected);
+        prop_assert_eq!(&live(&before.change(&named, None)), &expected);
         expected.insert(fresh, Entry::Addition(added));
         prop_assert_eq!(live(&after), expected);
         prop_assert_eq!(after.seen(), &before.seen().with(fresh), "no context is joined");
@@ -280,20 +247,19 @@ fn holds(law: Law, shape: Shape, losses: bool) {
 #[test]
 fn merging_is_a_join_on_reachable_states() {
     holds(is_a_join, Shape::Register, true);
-    holds(is_a_join, Shape::Cart(WIDE), true);
+    holds(is_a_join, Shape::Cart, true);
 }
 
 #[test]
 fn merging_is_monotone_on_reachable_states() {
     holds(is_monotone, Shape::Register, true);
-    holds(is_monotone, Shape::Cart(WIDE), true);
+    holds(is_monotone, Shape::Cart, true);
 }
 
 #[test]
 fn merging_follows_its_definition() {
     holds(follows_its_definition, Shape::Register, true);
-    holds(follows_its_definition, Shape::Cart(WIDE), true);
-    holds(follows_its_definition, Shape::Cart(NARROW), true);
+    holds(follows_its_definition, Shape::Cart, true);
 }
 
 #[test]
@@ -304,21 +270,14 @@ fn a_put_drops_exactly_what_its_context_covers() {
 
 #[test]
 fn a_cancel_removes_exactly_what_it_names() {
-    holds(shows_what_was_not_cancelled, Shape::Cart(WIDE), false);
-    holds(changes_exactly, Shape::Cart(WIDE), true);
-}
-
-#[test]
-fn carts_above_the_cancellation_bound_converge_without_loss() {
-    holds(loses_nothing, Shape::Cart(NARROW), false);
-    holds(converges, Shape::Cart(NARROW), true);
-    holds(drops_what_either_side_cancelled, Shape::Cart(NARROW), true);
+    holds(shows_what_was_not_cancelled, Shape::Cart, false);
+    holds(changes_exactly, Shape::Cart, true);
 }
 
 #[test]
 fn replicas_of_every_bucket_type_converge() {
     holds(converges, Shape::Register, true);
-    holds(converges, Shape::Cart(WIDE), true);
+    holds(converges, Shape::Cart, true);
     holds(converges, Shape::Latest, true);
 }
 
@@ -331,7 +290,7 @@ proptest! {
     /// Histories have too few ids for long runs that only one side has.
     #[test]
     fn cancelled_ids_merge_as_sets(lists in [0..64_u128, 0..64].map(|ids| vec(ids, 0..48))) {
-        let policy = World::after(Shape::Cart(WIDE), &[]).policy;
+        let policy = World::after(Shape::Cart, &[]).policy;
         let [a, b] = lists.map(|ids| {
             let cancelled = ids.into_iter().map(AddId).collect();
             Object::from_parts(VersionVector::default(), Vec::new(), cancelled)
@@ -357,9 +316,9 @@ mod mutants {
 
     #[test]
     fn last_write_wins_is_rejected() {
-        rejects(loses_nothing, Shape::Cart(NARROW), Mutant::LastWriteWins);
+        rejects(shows_what_was_not_cancelled, Shape::Cart, Mutant::LastWriteWins);
         rejects(drops_what_contexts_cover, Shape::Register, Mutant::LastWriteWins);
-        rejects(follows_its_definition, Shape::Cart(WIDE), Mutant::LastWriteWins);
+        rejects(follows_its_definition, Shape::Cart, Mutant::LastWriteWins);
     }
 
     #[test]
@@ -369,19 +328,15 @@ mod mutants {
     }
 
     #[test]
-    fn cut_before_drop_is_rejected() {
-        rejects(
-            drops_what_either_side_cancelled,
-            Shape::Cart(NARROW),
-            Mutant::TrimCancelledTooEarly,
-        );
-        rejects(follows_its_definition, Shape::Cart(NARROW), Mutant::TrimCancelledTooEarly);
+    fn trimmed_cancellations_are_rejected() {
+        rejects(is_a_join, Shape::Cart, Mutant::TrimCancelledTooEarly);
+        rejects(follows_its_definition, Shape::Cart, Mutant::TrimCancelledTooEarly);
     }
 
     #[test]
     fn forget_cancelled_is_rejected() {
-        rejects(shows_what_was_not_cancelled, Shape::Cart(WIDE), Mutant::ForgetCancelled);
-        rejects(changes_exactly, Shape::Cart(WIDE), Mutant::ForgetCancelled);
+        rejects(shows_what_was_not_cancelled, Shape::Cart, Mutant::ForgetCancelled);
+        rejects(changes_exactly, Shape::Cart, Mutant::ForgetCancelled);
     }
 }
 

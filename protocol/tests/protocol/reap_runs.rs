@@ -55,6 +55,16 @@ fn end_of(effects: Vec<NodeEffect>) -> Option<ReapEnd> {
     })
 }
 
+/// Lets N1's run end, and returns its numbers of rounds and of pages with skipped keys.
+fn finish(cluster: &mut Replicas) -> Option<(u32, u32)> {
+    (0..10).flat_map(|_| cluster.fire(N1, Timer::Reap)).find_map(|NodeEffect { effect, .. }| {
+        let Effect::Report(Report::ReapEnded { rounds, given_up, .. }) = effect else {
+            return None;
+        };
+        Some((rounds, given_up))
+    })
+}
+
 fn requested_page(effects: Vec<NodeEffect>) -> Arc<ReapPage> {
     let page = effects.into_iter().find_map(|NodeEffect { effect, .. }| {
         if let Effect::Report(Report::Reap { page, .. }) = effect { Some(page) } else { None }
@@ -91,6 +101,38 @@ fn keys_that_differ_at_other_nodes_are_isolated_and_kept() {
     cluster.reap(N1, BOUND);
     assert_eq!(OWNERS.map(|owner| cluster.records(owner)), [2; 3]);
     assert!(differing.iter().all(|(_, key)| cluster.stored(N1, key) != Stored::Absent));
+}
+
+#[test]
+fn key_that_changes_before_or_after_its_verdict_is_reported_as_skipped() {
+    for has_verdict in [false, true] {
+        let mut cluster = Replicas::new(&Setup::default());
+        let busy = cart(&cluster, 1);
+        store(&mut cluster, &OWNERS, &busy, 1);
+        start(&mut cluster);
+        cluster.bump(N1);
+        if has_verdict {
+            cluster.adopt(N1);
+        }
+        store(&mut cluster, &[N1], &busy, 2);
+        adopt_everywhere(&mut cluster);
+        assert_eq!(finish(&mut cluster), Some((0, 1)), "{has_verdict}");
+    }
+}
+
+#[test]
+fn long_lists_that_an_older_node_has_trimmed_hold_up_no_other_key() {
+    let mut cluster = with_garbage();
+    for number in (1..=CARTS).step_by(10) {
+        let key = cart(&cluster, number);
+        for (node, oldest) in OWNERS.into_iter().zip([1, 1, 2]) {
+            let cancelled = (oldest..=2_049).map(AddId).collect();
+            let object = Object::from_parts(VersionVector::default(), vec![], cancelled);
+            cluster.overwrite(node, &key, Stored::Found(Record { object, ..Record::default() }));
+        }
+    }
+    cluster.reap(N1, BOUND);
+    assert_eq!(OWNERS.map(|owner| cluster.records(owner)), [7; 3]);
 }
 
 #[test]
@@ -141,10 +183,7 @@ fn run_reports_the_garbage_that_a_very_slow_clock_makes_it_keep() {
     let effects = cluster.step(N1, Input::Reap(ReapRun::up_to(Some(tomorrow))));
     cluster.view = Arc::new(cluster.view.reaping(N1, requested_page(effects), BOUND));
     adopt_everywhere(&mut cluster);
-    let mut effects = (0..10).flat_map(|_| cluster.fire(N1, Timer::Reap));
-    assert!(effects.any(|NodeEffect { effect, .. }| {
-        matches!(effect, Effect::Report(Report::ReapEnded { rounds: 0, given_up: 1, .. }))
-    }));
+    assert_eq!(finish(&mut cluster), Some((0, 1)));
 }
 
 #[test]

@@ -151,10 +151,10 @@ proptest! {
     #[test]
     fn digests_are_equal_iff_objects_are(
         register in Shape::Register.histories(true),
-        cart in Shape::Cart(4).histories(true),
+        cart in Shape::Cart.histories(true),
     ) {
         let here = key("default", "k");
-        for (shape, history) in [(Shape::Register, register), (Shape::Cart(4), cart)] {
+        for (shape, history) in [(Shape::Register, register), (Shape::Cart, cart)] {
             let world = World::after(shape, &history);
             for a in &world.states {
                 prop_assert_ne!(a.digest(&here), a.digest(&key("default", "k2")));

@@ -281,8 +281,8 @@ impl Reaper<'_> {
             output::line(format!("freed on all nodes: {freed}"));
             if runs.iter().any(|(_, seen)| seen.given_up > 0) {
                 output::line(
-                    "keys are skipped while their replicas differ or a clock is far behind; \
-                     retry after `cartwheel wait`",
+                    "keys are skipped while they keep changing, their replicas differ or a clock \
+                     is far behind; retry after `cartwheel wait`",
                 );
             }
         }

@@ -22,8 +22,6 @@ const MIN_CHANGE_BYTES: usize = 100;
 const PROMISED_BYTES: usize = 10 * MIN_CHANGE_BYTES;
 /// The size of a removed id. An addition counts with the length of its SKU and attributes.
 const ID_BYTES: usize = 16;
-/// Guarantees: "A cart keeps the 2,048 newest removed ids"
-const KEPT_REMOVALS: usize = 2_048;
 
 /// The sessions of a history, and how much their reads have exercised.
 #[derive(Debug, Default)]
@@ -226,16 +224,9 @@ impl ShownRead<'_> {
     /// strings.
     ///
     /// Guarantees: "a session does not supply an addition at or below the reap floor"
-    ///
-    /// Guarantees: "it does not supply an addition that is older than all of them"
     fn may_have_forgotten(self, cart: &Cart, addition: u32) -> bool {
         let add_id = cart.add_id(addition);
-        let is_newer_removal = |other: &u32| {
-            !cart.additions[*other as usize].is_required() && cart.add_id(*other) > add_id
-        };
-        let newer_removals = (0..cart.additions.len() as u32).filter(is_newer_removal);
         self.spans.reap_floor.is_some_and(|floor| add_id <= self.batch.text(floor))
-            || (cart.additions.len() > KEPT_REMOVALS && newer_removals.count() >= KEPT_REMOVALS)
     }
 
     fn misreported(self, cart: &mut Cart, addition: u32, recorder: &mut Recorder<'_>) {

@@ -1,4 +1,5 @@
-//! Keeps the carts of a skewed load from filling up, which the hottest would do within a second.
+//! Keeps the carts of a skewed load from filling up with items, which the hottest would do within a
+//! second, or with removals.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -6,26 +7,59 @@ use cartwheel_client::{AddId, new_add_id};
 
 /// The number of a load's additions that a cart keeps. Each further one removes the oldest.
 const KEPT_ADDITIONS: usize = 50;
+/// The number of removals after which a key moves on to a new cart.
+const MAX_REMOVALS: usize = 4_096;
 
-/// The latest additions to each cart, oldest first.
+/// The carts of the keys that were changed.
 #[derive(Debug, Default)]
-pub(super) struct HotCarts(HashMap<u64, VecDeque<AddId>>);
+pub(super) struct HotCarts(HashMap<u64, HotCart>);
 
-/// The ids of one change.
+#[derive(Debug)]
+struct HotCart {
+    /// The number in the cart's name. A key's first cart has that of the key.
+    number: u64,
+    /// The number of the cart that is read, which is an earlier one until this one has items.
+    readable: u64,
+    /// The latest additions, oldest first.
+    kept: VecDeque<AddId>,
+    removals: usize,
+}
+
+/// One change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Replacement {
+    /// The number in the cart's name.
+    pub(super) cart: u64,
     pub(super) added: AddId,
     pub(super) removed: Option<AddId>,
 }
 
 impl HotCarts {
-    /// Returns the next change of a cart.
+    /// Returns the next change of a key's cart.
     pub(super) fn next(&mut self, key: u64) -> Replacement {
-        let kept = self.0.entry(key).or_default();
-        let removed = if kept.len() == KEPT_ADDITIONS { kept.pop_front() } else { None };
+        let empty = |number, readable| HotCart { number, readable, kept: [].into(), removals: 0 };
+        let cart = self.0.entry(key).or_insert_with(|| empty(key, key));
+        if cart.removals == MAX_REMOVALS {
+            // A random number also avoids the carts of earlier runs on the same cluster.
+            *cart = empty(rand::random(), cart.readable);
+        }
+        let removed = if cart.kept.len() == KEPT_ADDITIONS { cart.kept.pop_front() } else { None };
+        cart.removals += usize::from(removed.is_some());
         let added = new_add_id();
-        kept.push_back(added);
-        Replacement { added, removed }
+        cart.kept.push_back(added);
+        Replacement { cart: cart.number, added, removed }
+    }
+
+    /// Notes that a change of this key has succeeded.
+    pub(super) fn acknowledge(&mut self, key: u64, change: Replacement) {
+        if let Some(cart) = self.0.get_mut(&key).filter(|_| change.removed.is_some()) {
+            cart.readable = change.cart;
+        }
+    }
+
+    /// Returns the number of the cart that a read of this key asks for.
+    pub(super) fn readable(&self, key: u64) -> u64 {
+        self.0.get(&key).map_or(key, |cart| cart.readable)
     }
 }
 
@@ -41,5 +75,17 @@ mod tests {
         assert!(filling.iter().all(|change| change.removed.is_none()));
         assert!(filling.iter().zip(replacing).all(|(old, new)| new.removed == Some(old.added)));
         assert_eq!(carts.next(2).removed, None);
+    }
+
+    #[test]
+    fn key_moves_to_a_new_cart_which_is_read_once_it_has_items() {
+        let mut carts = HotCarts::default();
+        assert!((0..KEPT_ADDITIONS + MAX_REMOVALS).all(|_| carts.next(1).cart == 1));
+        for _ in 0..=KEPT_ADDITIONS {
+            assert_eq!(carts.readable(1), 1);
+            let change = carts.next(1);
+            carts.acknowledge(1, change);
+        }
+        assert_ne!(carts.readable(1), 1);
     }
 }

@@ -83,12 +83,11 @@ impl HttpApi {
     pub(super) async fn replace(
         &self,
         workload: &Workload<'_>,
-        key: u64,
         number: u64,
-        Replacement { added, removed }: Replacement,
+        Replacement { cart, added, removed }: Replacement,
     ) -> anyhow::Result<()> {
         let url =
-            format!("http://{}/v1/carts/{}/changes", self.address(number), workload.name(key));
+            format!("http://{}/v1/carts/{}/changes", self.address(number), workload.name(cart));
         let url = with_query(&url, &[&workload.w.map(|w| format!("w={w}"))]);
         let request = Request::post(url).header(CONTENT_TYPE, "application/json");
         let change = json!({

@@ -87,12 +87,16 @@ impl<'a> Requests<'a> {
         let workload = &self.workload;
         let replaces = operation == Operation::CartAdd && workload.skew > 0.0;
         let replacement = replaces.then(|| self.hot_carts.borrow_mut().next(key));
+        let name = self.hot_carts.borrow().readable(key);
         let done = match (self.api, replacement) {
-            (Api::Client(client), None) => workload.call(client, operation, key, number).await,
-            (Api::Client(client), Some(ids)) => workload.replace(client, key, ids).await,
-            (Api::Http(http), None) => http.operate(workload, operation, key, number).await,
-            (Api::Http(http), Some(ids)) => http.replace(workload, key, number, ids).await,
+            (Api::Client(client), None) => workload.call(client, operation, name, number).await,
+            (Api::Client(client), Some(change)) => workload.replace(client, change).await,
+            (Api::Http(http), None) => http.operate(workload, operation, name, number).await,
+            (Api::Http(http), Some(change)) => http.replace(workload, number, change).await,
         };
+        if let (Ok(()), Some(change)) = (&done, replacement) {
+            self.hot_carts.borrow_mut().acknowledge(key, change);
+        }
         done.map_err(|error| match self.api {
             Api::Client(_) => error.to_string(),
             Api::Http(_) => format!("{error:#}"),

@@ -127,10 +127,9 @@ impl Workload<'_> {
     pub(super) async fn replace(
         &self,
         client: &LazyClient,
-        key: u64,
-        Replacement { added, removed }: Replacement,
+        Replacement { cart, added, removed }: Replacement,
     ) -> anyhow::Result<()> {
-        let cart = client.connect().await?.cart_with(self.name(key), self.options());
+        let cart = client.connect().await?.cart_with(self.name(cart), self.options());
         cart.change(removed.as_slice(), &[Addition::new(added, SKU, 1)]).await?;
         Ok(())
     }

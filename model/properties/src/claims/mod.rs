@@ -18,6 +18,7 @@
 //! | *drained* | the node is not a member, and its storage is empty |
 //! | *fit* in a reap round | an owner stores the listed versions, a non-owner nothing |
 //! | an addition is accepted, a cancellation reaped | its id is above, or not above, the floor |
+//! | a cart has too many removals, or has not | it has reached the limit, or has not |
 //! | a digest | it depends on every part of its object |
 //! | the pages of a backup | they hold every record, and count the corrupt ones |
 //! | a promise, a vote, a view for the shards | it is on disk |
@@ -27,6 +28,7 @@ mod digest;
 mod members;
 mod reads;
 mod receipts;
+mod removals;
 mod ring;
 mod step;
 

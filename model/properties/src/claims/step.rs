@@ -1,11 +1,12 @@
 //! The claims that one step of a shard makes about its own storage.
 
 use cartwheel_protocol::{
-    Carried, Content, Effect, Input, Message, Offer, Receipt, Report, SyncToken, Timer,
-    bucket::{Bucket, Conflict, Kind, Spread},
+    Carried, Config, Content, Effect, Input, Message, Offer, Receipt, Report, SyncToken, Timer,
+    bucket::{Bucket, Conflict, Spread},
     id::{AddId, NodeId},
     key::{Key, Partition, RecordKey},
     limits::MAX_ID_LAG_MS,
+    membership::ClusterTime,
     object::{Entry, Object, Value},
     record::{Storage, Stored},
     request::{Refusal, Response},
@@ -28,8 +29,10 @@ pub struct Step<'a, S> {
     pub node: NodeId,
     /// The newest view installed in the shard, up to and including this step.
     pub view: &'a View,
-    /// The cluster's time as the shard was last given it, in milliseconds.
-    pub time_ms: u64,
+    /// The cluster's time as the shard was last given it.
+    pub time: ClusterTime,
+    /// The shard's settings.
+    pub config: &'a Config,
     /// The input that the shard handled.
     pub input: &'a Input,
     /// The effects that the shard emitted.
@@ -73,6 +76,7 @@ impl<S: Storage> Step<'_, S> {
                 Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
             }
         }
+        self.check_removal_limits()?;
         self.written.iter().try_for_each(|(key, before)| self.check_floor(key, before))
     }
 
@@ -362,15 +366,12 @@ impl<S: Storage> Step<'_, S> {
             return Ok(());
         };
 
-        // A full list may have displaced a cancellation. A response does not name its bucket.
-        let mut carts = self.view.layout().buckets().iter().filter(|of| of.kind == Kind::Cart);
-        let may_be_full = carts.any(|of| object.cancelled().len() >= of.cancelled_bound as usize);
         let has_cancellations = copy.object.cancelled().iter().all(|id| is_cancelled(object, *id))
             && !has_cancelled_addition(object, copy.object);
 
         let is_included = copy.object.seen().dots().iter().all(|dot| has_seen(object, *dot))
             && !has_removed_entry(object, copy)
-            && (may_be_full || has_cancellations);
+            && has_cancellations;
         require(is_included, ResponsesMatchStorage, || {
             format!("{} counts the copy {}, but responds {response}", self.node, copy.object)
         })
@@ -457,7 +458,7 @@ impl<S: Storage> Step<'_, S> {
 
     /// Checks that a refusal leaves ids with the current time acceptable (rule C1).
     fn check_refusal(&self, floor: AddId) -> Result<(), Violation> {
-        let is_fair = floor.time_ms() <= self.time_ms || self.is_refused(floor);
+        let is_fair = floor.time_ms() <= self.time.unix_ms || self.is_refused(floor);
         require(is_fair, ResponsesMatchStorage, || {
             format!("{} refuses the ids up to {floor}, which is ahead of its time", self.node)
         })
@@ -492,16 +493,15 @@ impl<S: Storage> Step<'_, S> {
         Ok(())
     }
 
-    /// Returns a record's oldest cancelled id, if its list is full. The oldest id that a client may
-    /// just have generated stands in for one from the future.
+    /// Returns the oldest id of the full list that 0.11.0 would have kept of a record's cancelled
+    /// ids. The oldest id that a client may just have generated stands in for one from the future.
     fn oldest_in_full_list(&self, key: &RecordKey, stored: &Stored) -> Option<AddId> {
         let Stored::Found(record) = stored else { return None };
         let cancelled = record.object.cancelled();
-        let oldest = *cancelled.first()?;
-        let is_full =
-            cancelled.len() >= self.view.bucket(&key.key.bucket)?.cancelled_bound as usize;
-        let recent = AddId::first_at(self.time_ms.saturating_sub(MAX_ID_LAG_MS));
-        is_full.then_some(if oldest.time_ms() <= self.time_ms { oldest } else { recent })
+        let bound = self.view.bucket(&key.key.bucket)?.cancelled_bound as usize;
+        let oldest = *cancelled.iter().nth_back(bound.checked_sub(1)?)?;
+        let recent = AddId::first_at(self.time.unix_ms.saturating_sub(MAX_ID_LAG_MS));
+        Some(if oldest.time_ms() <= self.time.unix_ms { oldest } else { recent })
     }
 
     /// Whether the view's floor requires that an addition be refused.
@@ -511,7 +511,7 @@ impl<S: Storage> Step<'_, S> {
 }
 
 /// The object of a record; empty if there is none, or if it cannot be read.
-fn object_of(stored: &Stored) -> Object {
+pub(super) fn object_of(stored: &Stored) -> Object {
     match stored {
         Stored::Found(record) => record.object.clone(),
         Stored::Absent | Stored::Corrupt => Object::new(),
@@ -566,11 +566,6 @@ pub fn includes(object: &Object, other: &Object, bucket: &Bucket) -> bool {
 /// `before` must have seen that (rule V3).
 fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bucket) -> bool {
     let Carried { object, base, .. } = carried;
-    let is_full = after.cancelled().len() >= bucket.cancelled_bound as usize;
-    let is_remembered = |add_id: &AddId| {
-        is_cancelled(after, *add_id) || (is_full && after.cancelled().first() > Some(add_id))
-    };
-
     let has_lost = |value: &Value| {
         let stamp = |value: &Value| (value.time_us, value.put_id);
         after.values().into_iter().any(|winner| stamp(winner) >= stamp(value))
@@ -588,15 +583,14 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
             }
     };
 
-    // A full list need not remember the request's cancellations, but they must have taken effect.
     let is_change_applied = |base: &VersionVector| {
         base.dots().iter().all(|dot| has_seen(before, *dot) && has_seen(after, *dot))
-            && !has_cancelled_addition(after, object)
     };
 
     base.is_none_or(is_change_applied)
         && object.seen().dots().iter().all(|dot| has_seen(after, *dot))
-        && object.cancelled().iter().all(is_remembered)
+        && object.cancelled().iter().all(|add_id| is_cancelled(after, *add_id))
+        && !has_cancelled_addition(after, object)
         && object.entries().iter().all(is_kept)
         && !has_removed_entry(after, carried)
 }

@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
-    bucket::Bucket, id::AddId, key::RecordKey, object::Object, record::Stored, vector_clock::Dot,
-    view::ViewId,
+    id::AddId, key::RecordKey, object::Object, record::Stored, vector_clock::Dot, view::ViewId,
 };
 
 use super::{Ledger, Violation, has_entry, is_readable};
@@ -82,10 +81,8 @@ impl Ledger {
                 is_promised && !has_entry(object, entry)
             }
             Effect::Removed(_) => {
-                let cancelled = object.cancelled();
-                let may_be_cut = cancelled.len() >= Bucket::CANCELLED_BOUND as usize;
-                let may_be_forgotten = may_be_cut || self.reaped.contains_key(key);
-                !may_be_forgotten && !cancelled.contains(&AddId(entry)) && seen.all(is_live)
+                let is_cancelled = object.cancelled().contains(&AddId(entry));
+                !self.reaped.contains_key(key) && !is_cancelled && seen.all(is_live)
             }
         }
     }

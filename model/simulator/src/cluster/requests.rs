@@ -125,7 +125,6 @@ fn change(bucket: &Bucket, id: u128, rng: &mut Rng) -> Operation {
         0 => add[0].sku = "s".repeat(size(MAX_SKU, rng)).into(),
         1 => add[0].quantity = size(MAX_QUANTITY as usize, rng) as u32,
         2 => add = (id..).take(size(MAX_ADDITIONS, rng)).map(small_addition).collect(),
-        // These ids are never added, so that a cart may evict them without a resurrection (C1).
         _ => cancel.extend((id + 1..).take(size(bucket.cancelled_bound as usize, rng)).map(AddId)),
     }
     rng.shuffle(&mut add);

@@ -10,7 +10,8 @@ use cartwheel_driver::{
 use cartwheel_properties::panics;
 use cartwheel_protocol::{
     Effect, Input, Message, Priority, Replica, Report, Timer, id::NodeId, key::RecordKey,
-    queue::Call, record::Stored, request::Response, wire_version::BASE_VERSION,
+    membership::ClusterTime, queue::Call, record::Stored, request::Response,
+    wire_version::BASE_VERSION,
 };
 
 use super::{
@@ -153,7 +154,7 @@ impl Io for ShardIo<'_> {
         self.cluster.now()
     }
 
-    fn cluster_time_ms(&mut self) -> u64 {
+    fn cluster_time(&mut self) -> ClusterTime {
         self.cluster.replica_time(self.run.host)
     }
 
@@ -184,8 +185,8 @@ impl Io for ShardIo<'_> {
     ) -> usize {
         let Self { run: Run { host, .. }, shard, .. } = *self;
         // The time has no effects, and so is neither traced nor checked.
-        if let Input::Time(time_ms) = input {
-            self.shard_mut().time_ms = time_ms;
+        if let Input::Time(time) = input {
+            self.shard_mut().time = time;
             self.cluster.observer.inspect(|observe| observe(Observed::Input(&input)));
             self.run_step(replica, storage, &input, effects);
             return 0;

@@ -20,7 +20,7 @@ const REPEAT_PERCENT: u32 = 35;
 
 /// Each limit, the percentage of presets that lower it, and the values that a small cluster
 /// reaches. Limits that refuse requests are rare, because a refused request exercises little.
-const LIMITS: [(&str, u32, &[usize]); 18] = [
+const LIMITS: [(&str, u32, &[usize]); 19] = [
     ("handoff-page", 55, &[1, 1, 1, 2]),
     ("tree-page", 50, &[1]),
     ("reap-page", 50, &[1]),
@@ -37,6 +37,7 @@ const LIMITS: [(&str, u32, &[usize]); 18] = [
     ("max-replied", 10, &[1]),
     ("max-siblings", 6, &[1, 2]),
     ("max-cart-entries", 6, &[1, 2]),
+    ("max-removals", 6, &[1]),
     ("max-pending", 4, &[1]),
     ("max-object-bytes", 4, &[1, 255]),
 ];

@@ -194,13 +194,6 @@ impl WorldPlan {
         }
     }
 
-    /// Sets the number of cancelled add_ids that a cart remembers.
-    #[must_use]
-    pub fn cancelled_bound(mut self, bound: u32) -> Self {
-        self.cancelled_bound = bound;
-        self
-    }
-
     /// Enables Merkle-tree anti-entropy.
     #[must_use]
     pub fn trees(mut self) -> Self {

@@ -83,9 +83,8 @@ fn chunks_of_a_large_object_merge_in_any_order() {
 
 #[test]
 fn cancellations_are_restored_and_register_tombstones_are_not() {
-    let policy = policy(Kind::Cart);
     let added = cart(dot(1, 1), 5);
-    let removed = added.change(policy, &[AddId(5)], None);
+    let removed = added.change(&[AddId(5)], None);
     let [restored] = &renamed(&removed)[..] else { panic!("one chunk") };
     assert!(restored.knows(AddId(5)), "a late retry would bring the addition back");
     assert_eq!(renamed(&register(&[dot(1, 3)], &[])), []);

@@ -82,7 +82,7 @@ fn start_with(id: u64, view: &Arc<View>, engine: Arc<dyn Engine>, fail_stop: Fai
         incarnation: Incarnation(rand::random()),
         core: Arc::new(core),
         engine,
-        time: Arc::new(|| 0),
+        time: Arc::new(Default::default),
         fail_stop,
     };
     let outbound = |id: ShardId| ShardOutbound::new(id, transport.clone(), sender.clone());

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
-    Effect, Input, Message, Replica, Report, id::NodeId, key::RecordKey, queue::Call,
-    request::Response, view::View,
+    Effect, Input, Message, Replica, Report, id::NodeId, key::RecordKey, membership::ClusterTime,
+    queue::Call, request::Response, view::View,
 };
 
 use crate::{
@@ -80,8 +80,8 @@ pub trait Io {
     /// Returns the monotonic time, since any fixed instant.
     fn now(&self) -> Duration;
 
-    /// Returns the cluster's time for [`Input::Time`], in milliseconds.
-    fn cluster_time_ms(&mut self) -> u64;
+    /// Returns the cluster's time for [`Input::Time`].
+    fn cluster_time(&mut self) -> ClusterTime;
 
     /// Takes the next event from the inbox, without waiting.
     fn receive(&mut self) -> Option<Event<Self::Client>>;

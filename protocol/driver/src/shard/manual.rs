@@ -11,6 +11,7 @@ use cartwheel_protocol::{
     Config, Effect, Input, Message, Replica, Report,
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
+    membership::ClusterTime,
     queue::Call,
     request::{Request, Response},
     view::View,
@@ -161,8 +162,8 @@ impl<E: Reader> Io for Queues<E> {
         self.now
     }
 
-    fn cluster_time_ms(&mut self) -> u64 {
-        0
+    fn cluster_time(&mut self) -> ClusterTime {
+        ClusterTime::default()
     }
 
     fn receive(&mut self) -> Option<Event<u64>> {

@@ -20,7 +20,7 @@
 //!
 //! A view change or a negative verdict aborts the round without effect, and its keys are retried in
 //! a new round that every node judges. Keys that have changed at the coordinator are busy, and are
-//! left for the next run. A verdict names no key, so one that differs only at another node is
+//! skipped until the next run. A verdict names no key, so one that differs only at another node is
 //! isolated by bisection.
 //!
 //! A run pauses while a node is suspected, and ends only if the silence lasts. It reports where it
@@ -30,6 +30,7 @@
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
 use crate::{
+    bucket::Bucket,
     id::{AddId, Incarnation, NodeId},
     key::{Partition, RecordKey},
     message::{Body, Sender},
@@ -87,7 +88,7 @@ struct Run {
     tries: u8,
     /// The number of timeouts in the current stage.
     timeouts: u8,
-    /// The number of completed rounds.
+    /// The number of rounds that have reaped something.
     rounds: u32,
     given_up: u32,
 }
@@ -399,12 +400,16 @@ impl Run {
         before: &[Candidate],
         running: &BTreeMap<NodeId, Incarnation>,
     ) -> Vec<Candidate> {
-        let unchanged = before.iter().filter_map(|Candidate { item, .. }| {
+        let mut batch = Vec::new();
+        for Candidate { item, .. } in before {
             let key = RecordKey { partition: self.partition, key: item.key.clone() };
-            let now = self.candidate(env, &key, env.storage.read(&key), running)?;
-            (now.item.digest == item.digest).then_some(now)
-        });
-        let mut batch: Vec<Candidate> = unchanged.collect();
+            match self.candidate(env, &key, env.storage.read(&key), running) {
+                Some(now) if now.item.digest == item.digest => batch.push(now),
+                Some(_) => self.count_incomplete_page(),
+                None => {}
+            }
+        }
+
         // A page's first rejection may be due to replication that was still in flight.
         if self.is_rejected && self.tries > 1 && batch == before {
             let rest = batch.split_off(batch.len() / 2);
@@ -443,8 +448,11 @@ impl Run {
 
             let mine = page.records.into_iter().take_while(|(key, _)| key.partition == partition);
             for (key, stored) in mine {
+                // Such carts tend to be busy or to differ, and a page's tries can isolate only one.
+                let has_many_removals = matches!(&stored, Stored::Found(record)
+                    if record.object.cancelled().len() > Bucket::CANCELLED_BOUND as usize);
                 batch.extend(self.candidate(env, &key, stored, running));
-                if batch.len() == env.config.reap_page {
+                if has_many_removals || batch.len() == env.config.reap_page {
                     self.next = key.successor();
                     break;
                 }
@@ -487,8 +495,11 @@ impl Run {
         for owner in others.filter(owns).collect::<Vec<_>>() {
             env.send(owner, page.partition, Body::Reap { floor, items: page.items.clone() });
         }
-        drop_items(env, page.partition, floor, &page.items);
-        self.rounds += 1;
+        let reaped = drop_items(env, page.partition, floor, &page.items);
+        if reaped < page.items.len() {
+            self.count_incomplete_page();
+        }
+        self.rounds += u32::from(reaped > 0);
         self.batches.pop();
         self.pause(env);
     }
@@ -533,14 +544,16 @@ fn is_fit(env: &mut Env<'_>, partition: Partition, item: &Reapable) -> bool {
     }
 }
 
-/// Drops or prunes the items of a finished round that this node owns and stores unchanged.
+/// Drops or prunes the items of a finished round that this node owns and stores unchanged, and
+/// returns their number.
 pub(crate) fn drop_items(
     env: &mut Env<'_>,
     partition: Partition,
     floor: Option<AddId>,
     items: &[Reapable],
-) {
+) -> usize {
     let mut freed = Freed::default();
+    let mut reaped = 0;
     for item in items {
         let key = RecordKey { partition, key: item.key.clone() };
         let Some(bucket) = env.bucket(&key) else { continue };
@@ -557,10 +570,12 @@ pub(crate) fn drop_items(
         let left = item.scope.leaves(&before, floor);
         freed.add(&item.key, &before, left.as_ref());
         own_copy::write(env, &key, &before, left.map(|object| Record { object, ..record }));
+        reaped += 1;
     }
     if freed != Freed::default() {
         env.effects.push(Effect::Report(Report::Reaped(freed)));
     }
+    reaped
 }
 
 #[cfg(feature = "mutants")]

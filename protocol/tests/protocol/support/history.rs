@@ -40,8 +40,8 @@ pub(crate) enum Step {
 pub(crate) enum Shape {
     /// Puts and deletes with contexts.
     Register,
-    /// Additions and cancellations in a cart that remembers this many cancelled ids.
-    Cart(u32),
+    /// Additions and cancellations in a cart. Nearly all histories exceed its `cancelled_bound`.
+    Cart,
     /// Puts without contexts in a last-write-wins bucket.
     Latest,
 }
@@ -106,7 +106,7 @@ impl Shape {
             Self::Latest => (at, 0..12_u8, 0..9_u8)
                 .prop_map(|(at, put_id, time_us)| Step::Put { at, context: None, put_id, time_us })
                 .boxed(),
-            Self::Cart(_) => (at, vec(0..12_u8, 0..3), prop::option::weighted(0.7, 0..12_u8))
+            Self::Cart => (at, vec(0..12_u8, 0..3), prop::option::weighted(0.7, 0..12_u8))
                 .prop_map(|(at, cancel, add)| Step::Change { at, cancel, add })
                 .boxed(),
         };
@@ -115,12 +115,12 @@ impl Shape {
 
     fn policy(self) -> MergePolicy {
         let name = BucketName::new("history").expect("a valid name");
-        let (kind, conflict, cancelled_bound) = match self {
-            Self::Register => (Kind::Register, Conflict::Siblings, 64),
-            Self::Latest => (Kind::Register, Conflict::LastWriteWins, 64),
-            Self::Cart(bound) => (Kind::Cart, Conflict::Siblings, bound),
+        let (kind, conflict) = match self {
+            Self::Register => (Kind::Register, Conflict::Siblings),
+            Self::Latest => (Kind::Register, Conflict::LastWriteWins),
+            Self::Cart => (Kind::Cart, Conflict::Siblings),
         };
-        MergePolicy::of(&Bucket { conflict, cancelled_bound, ..Bucket::new(name, kind, 3) })
+        MergePolicy::of(&Bucket { conflict, cancelled_bound: 2, ..Bucket::new(name, kind, 3) })
     }
 }
 
@@ -195,10 +195,9 @@ impl World {
     }
 
     fn change(&mut self, at: usize, cancel: &[u8], add: Option<u8>) -> Object {
-        let policy = self.policy;
         let cancel: Vec<AddId> = cancel.iter().map(|id| AddId((*id).into())).collect();
         self.cancelled.extend(&cancel);
-        let object = self.copies[at].object.change(policy, &cancel, None);
+        let object = self.copies[at].object.change(&cancel, None);
         let Some(add_id) = add.map(|id| AddId(id.into())) else { return object };
         self.added.insert(add_id);
         if object.knows(add_id) {
@@ -207,7 +206,7 @@ impl World {
         let dot = self.next_dot(at);
         let sku = format!("sku{add_id}");
         let added = Addition::new(add_id, sku, 1);
-        object.change(policy, &[], Some((dot, added)))
+        object.change(&[], Some((dot, added)))
     }
 
     fn read_context(&self, state: Index) -> VersionVector {

@@ -45,8 +45,7 @@ impl Cluster {
         let node = at.id();
         let Some(process) = &mut at.process else { return };
         let shards = process.shards.len() as u16;
-        let Shard { view, time_ms, reads, receipts, .. } = &mut process.shards[usize::from(shard)];
-        let time_ms = *time_ms;
+        let Shard { view, time, reads, receipts, .. } = &mut process.shards[usize::from(shard)];
         reads.note_input(view.as_deref(), input);
         let Some(view) = view else { return };
 
@@ -56,9 +55,18 @@ impl Cluster {
         let is_audit_due = at.disk.step().is_multiple_of(AUDIT_ONE_IN);
         let storage = &ShardDisk { disk: &mut at.disk, shard, shards };
         let durable = &|key: &RecordKey| storage.disk.durable(key).clone();
-        let mut checked =
-            Step { node, view, time_ms, input, effects, written: &written, storage, durable }
-                .check();
+        let step = Step {
+            node,
+            view,
+            time: *time,
+            config: replica.config(),
+            input,
+            effects,
+            written: &written,
+            storage,
+            durable,
+        };
+        let mut checked = step.check();
 
         if let Some((key, _)) = written.first().filter(|_| is_audit_due) {
             let read = |query: &CopyQuery| replica.copies(storage, query).expect("it has a view");

@@ -17,7 +17,7 @@ impl Cluster {
         request: &Request,
         response: &Response,
     ) -> Result<(), Violation> {
-        let (Operation::Change { add, .. }, Response::Refused(refusal)) =
+        let (Operation::Change { cancel, add, .. }, Response::Refused(refusal)) =
             (&request.operation, response)
         else {
             return Ok(());
@@ -27,6 +27,7 @@ impl Cluster {
             has(&|added| added.quantity == quantity)
         } else if let Refusal::TooOld(floor) = *refusal {
             has(&|added| added.add_id <= floor || added.add_id.is_ahead_of(floor.time_ms()))
+                || cancel.iter().any(|add_id| add_id.is_ahead_of(floor.time_ms()))
         } else if let Refusal::TooManyAdditions(count) = *refusal {
             add.len() == count
         } else {

@@ -18,7 +18,7 @@ pub struct Setup {
     pub nodes: u64,
     /// The replication factor.
     pub n: u8,
-    /// The maximum number of cancelled add ids that a cart keeps.
+    /// The maximum number of add ids that one change cancels.
     pub cancelled_bound: u32,
     /// The zones, to which nodes are assigned round-robin.
     pub zones: Vec<String>,
