@@ -194,11 +194,22 @@ fn outage_fails_an_sla_and_a_limit_on_write_gaps_on_an_idle_machine() {
 
 #[test]
 #[ignore = "slow: runs a live campaign"]
-fn store_that_forgets_on_restart_is_invalid() {
+fn store_that_forgets_on_restart_is_invalid_and_its_report_shows_how() {
     let dir = tempfile::tempdir().expect("a directory");
-    let target = TARGET.replace("RESTART", "rm -f ../carts/cart-? ../carts/cart-??");
+    let target = TARGET.replace("RESTART", "rm -f ../carts/cart-? ../carts/cart-??; echo forgot");
     let Some((code, said)) = campaign(dir.path(), &target) else { return };
     assert!(code == 1 && said.contains("were lost"), "{said}");
+
+    let run = dir.path().join("store/latest");
+    let page = fs::read_to_string(run.join("report.html")).expect("a page");
+    assert!(page.contains("<title>INVALID: cart workload, 3 nodes of toy"), "{page}");
+    assert!(page.contains(r#"href="nodes/n1.log""#) && run.join("nodes/n1.log").exists());
+    let (_, data) = page.split_once(r#"id="timeline-data">"#).expect("a timeline");
+    let (data, _) = data.split_once("</script>").expect("its end");
+    let timeline: serde_json::Value = serde_json::from_str(data).expect("JSON");
+    assert!(timeline["anomalies"][0]["title"].to_string().contains("lost in cart-"), "{data}");
+    assert_eq!(timeline["faults"][0]["style"], "kill");
+    assert!(timeline["logs"]["files"].to_string().contains("forgot"), "{data}");
 }
 
 #[test]

@@ -32,6 +32,9 @@ pub struct Results {
     /// The counts; none if the history has no read or is not understood.
     #[serde(flatten)]
     pub counts: Option<Counts>,
+    /// The index of the completion of the final read.
+    #[serde(skip)]
+    pub final_read: Option<u64>,
 }
 
 /// The counts of a set checker. The sets are written as Jepsen writes them: `#{0..2 5}`.
@@ -97,7 +100,7 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
     };
 
     let returned: BTreeSet<&Value> = returned.into_iter().collect();
-    count(&attempts.iter().collect(), &acknowledged.iter().collect(), &returned)
+    count(&attempts.iter().collect(), &acknowledged.iter().collect(), &returned, read.index)
         .unwrap_or_else(unknown)
 }
 
@@ -105,6 +108,7 @@ fn count(
     attempts: &BTreeSet<&Value>,
     acknowledged: &BTreeSet<&Value>,
     returned: &BTreeSet<&Value>,
+    final_read: u64,
 ) -> Result<Results, String> {
     let ok: BTreeSet<_> = returned.intersection(attempts).copied().collect();
     let unexpected: BTreeSet<_> = returned.difference(attempts).copied().collect();
@@ -120,6 +124,7 @@ fn count(
     Ok(Results {
         valid,
         error,
+        final_read: Some(final_read),
         counts: Some(Counts {
             attempt_count: attempts.len(),
             acknowledged_count: acknowledged.len(),
@@ -136,7 +141,7 @@ fn count(
 }
 
 fn unknown(error: String) -> Results {
-    Results { valid: Verdict::Unknown, error: Some(error), counts: None }
+    Results { valid: Verdict::Unknown, error: Some(error), counts: None, final_read: None }
 }
 
 /// Formats a set of integers as ranges: `#{0..2 5 7..9}`. As in Jepsen, a set that contains nil is

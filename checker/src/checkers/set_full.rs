@@ -64,6 +64,9 @@ pub struct Results {
     pub stale_count: usize,
     /// Stable elements that a read missed at least 1 ms after they were acknowledged or first read.
     pub stale: Vec<Value>,
+    /// For each element of `stale`, the index of the invocation of the last read that missed it.
+    #[serde(skip)]
+    pub stale_reads: Vec<Option<u64>>,
     /// The eight stale elements with the highest latency.
     pub worst_stale: Vec<Stale>,
     /// Always 0, as in Jepsen, whose duplicate detection never matches.
@@ -343,6 +346,7 @@ impl Outcomes {
             never_read_count: self.never_read.len(),
             never_read: self.never_read,
             stale_count: self.stale.len(),
+            stale_reads: self.stale.iter().map(|(.., it)| Some(it.last_absent?.index)).collect(),
             stale: self.stale.into_iter().map(|(element, ..)| element).collect(),
             worst_stale,
             duplicated_count: 0,

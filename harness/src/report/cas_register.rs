@@ -70,11 +70,12 @@ impl Explained for cas_register::Results {
             format!("{f}: {ok} ok, {failed} failed, {unknown} unknown")
         });
         let mut rows: Vec<Row> = labels.zip(requests).collect();
-        let refused = counted(self.condition_failed_count, "cas operation");
-        rows.push((
-            "conditions",
-            format!("{refused} failed on another value (counted as answered)"),
-        ));
+        // Jepsen's histories do not mark failed conditions, so 0 may be wrong.
+        if self.condition_failed_count > 0 {
+            let refused = counted(self.condition_failed_count, "cas operation");
+            let text = format!("{refused} failed on another value (counted as answered)");
+            rows.push(("conditions", text));
+        }
         rows.push(("keys", thousands(self.key_count)));
         rows
     }
@@ -124,7 +125,7 @@ fn explain(violation: &Violation, faults: &Faults) -> Story {
     let to_ns = operation.completed.unwrap_or(operation.invoked).time_ns;
     let faults: Vec<_> = faults.between(operations[0].invoked.time_ns, to_ns).collect();
     if !faults.is_empty() {
-        text += &format!(" The operations that show this overlap {}.", story::named(&faults, true));
+        text += &format!(" The operations that show this overlap {}.", story::named(&faults));
     }
 
     let bars: Vec<_> = operations.iter().map(|other| bar(other, other == &operation)).collect();

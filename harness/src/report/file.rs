@@ -193,14 +193,15 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         events.map_while(move |event| event.map_err(note).ok())
     };
 
-    let (mut verdict, mut results) = match full {
+    let (mut verdict, mut results, misses) = match full {
         Some(options) => {
             let results = set_full::check(events, options);
-            (results.valid, serde_json::to_value(results)?)
+            (results.valid, serde_json::to_value(&results)?, results.stale_reads)
         }
         None => {
             let results = set::check(events());
-            (results.valid, serde_json::to_value(results)?)
+            let lost = results.counts.as_ref().map_or(0, |counts| counts.lost_count);
+            (results.valid, serde_json::to_value(&results)?, vec![results.final_read; lost])
         }
     };
     let duplicated = duplicates::check(events()).duplicated_count;
@@ -229,25 +230,37 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         summary.facts.push(("duplicates", text));
     }
     summary.list_results(&results);
-    summary.diagnosis.findings = set_findings(full, &results);
+    summary.diagnosis.findings = set_findings(full, &results, &misses);
     Ok(Checked { summary, results, path: path.to_owned(), model: Model::Set })
 }
 
-/// Lists the anomalies in the results of `set-full` with these options, or else of `set`.
-fn set_findings(full: Option<set_full::Options>, results: &serde_json::Value) -> Vec<Finding> {
-    let mut classes = vec![
-        ("lost", cart::Class::Lost, Proof::Missing),
-        ("unexpected", cart::Class::Phantom, Proof::Returned),
-    ];
-    if full.is_some_and(|options| options.linearizable) {
-        classes.push(("stale", cart::Class::Stale, Proof::Unknown));
-    }
-
-    let mut findings = Vec::new();
-    for (key, class, proof) in classes {
+/// Lists the anomalies in the results of `set-full` with these options, or else of `set`. `misses`
+/// has the read that missed each stale element of the former, or each lost element of the latter.
+fn set_findings(
+    full: Option<set_full::Options>,
+    results: &serde_json::Value,
+    misses: &[Option<u64>],
+) -> Vec<Finding> {
+    let of = |key: &str, class, proof| {
         let finding =
-            |name| Finding { proof, ..Finding::new(class_name(class), Anchor::Item(name)) };
-        findings.extend(elements(&results[key]).into_iter().map(finding));
+            move |name| Finding { proof, ..Finding::new(class_name(class), Anchor::Item(name)) };
+        elements(&results[key]).into_iter().map(finding)
+    };
+    let missed = |key, class, remark: &'static str| {
+        of(key, class, Proof::Unknown).zip(misses).map(move |(finding, read)| {
+            let proof = read.map_or(Proof::Unknown, Proof::MissedBy);
+            Finding { proof, remark: remark.to_owned(), ..finding }
+        })
+    };
+
+    let Some(options) = full else {
+        let rule = "this checker judges only the last successful read, whenever that began";
+        let phantoms = of("unexpected", cart::Class::Phantom, Proof::Returned);
+        return missed("lost", cart::Class::Lost, rule).chain(phantoms).collect();
+    };
+    let mut findings: Vec<_> = of("lost", cart::Class::Lost, Proof::Missing).collect();
+    if options.linearizable {
+        findings.extend(missed("stale", cart::Class::Stale, ""));
     }
     findings
 }

@@ -26,8 +26,9 @@ mod summary;
 mod svg;
 mod timeline;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fs};
 
+use anyhow::Context as _;
 use cartwheel_campaign::{
     driver::Results, fault::PlatformKind, history::FaultInterval, progress::say,
 };
@@ -98,6 +99,18 @@ pub(crate) fn write(
     dir.write_json("results.json", &file)?;
     dir.write(page::STYLE_FILE, page::STYLE)?;
     dir.write("report.html", &page::of_campaign(&campaign, &summary, notices, hosts)?)
+}
+
+/// Deletes a file or a directory of a campaign, and the links to it in the page beside it.
+///
+/// # Errors
+/// The page cannot be rewritten, or the file cannot be deleted.
+pub(crate) fn prune(dir: &RunDir, path: &str) -> anyhow::Result<()> {
+    let (parent, name) = path.split_at(path.rfind('/').map_or(0, |slash| slash + 1));
+    let file = format!("{parent}report.html");
+    let html = fs::read_to_string(dir.join(&file)).context(file.clone())?;
+    dir.write(&file, &page::without_links(&html, name))?;
+    dir.remove(path)
 }
 
 /// Counts faults by the name of their nemesis.

@@ -60,10 +60,6 @@ pub(super) struct Pattern {
     pub(super) text: Option<String>,
     /// The keys of the anomalies that share the circumstance.
     pub(super) typical: BTreeSet<String>,
-    /// The kind of fault in the circumstance.
-    pub(super) kind: Option<String>,
-    /// Whether overlapping another write is evidence too.
-    pub(super) is_concurrent: bool,
 }
 
 impl Survey {
@@ -120,7 +116,6 @@ impl Survey {
             if share < 0.5 || share < usual + MIN_GAP || (-strength).exp() > MAX_CHANCE {
                 continue;
             }
-            pattern.is_concurrent |= matches!(circumstance, Circumstance::Concurrent);
             if strength <= best {
                 continue;
             }
@@ -135,9 +130,8 @@ impl Survey {
                 0 => "none in a sample".to_owned(),
                 rest => format!("{}%", (100 * rest).div_ceil(self.others.len())),
             };
-            let (how, kind) = circumstance.describe(faults, role);
+            let how = circumstance.describe(faults, role);
             pattern.text = Some(format!("{count} {subject} {how}, against {rest} of {others}."));
-            pattern.kind = kind.map(str::to_owned);
             pattern.typical = typical;
         }
         pattern
@@ -194,8 +188,8 @@ impl<'a> Circumstance<'a> {
         }
     }
 
-    /// Returns the words for the circumstance, and its kind of fault. `role` is that of a node.
-    fn describe(self, faults: &Faults, role: &str) -> (String, Option<&'a str>) {
+    /// Returns the words for the circumstance. `role` is that of a node.
+    fn describe(self, faults: &Faults, role: &str) -> String {
         let of_kind = |kind: &'a str| faults.all().iter().filter(move |it| it.kind == kind);
         let name = |kind: &'a str| match of_kind(kind).collect::<Vec<_>>()[..] {
             [only] => only.to_string(),
@@ -207,18 +201,14 @@ impl<'a> Circumstance<'a> {
                 let nodes: BTreeSet<_> = of_kind(kind).flat_map(|fault| &fault.nodes).collect();
                 let only = nodes.first().filter(|_| nodes.len() == 1);
                 let node = only.map_or("an affected node", |node| node.as_str());
-                (format!("with {node} as the {role} during {}", name(kind)), Some(kind))
+                format!("with {node} as the {role} during {}", name(kind))
             }
-            Self::ShortlyBefore(kind) => {
-                (format!("less than 1 s before {}", name(kind)), Some(kind))
-            }
-            Self::During(kind) => (format!("during {}", name(kind)), Some(kind)),
-            Self::DuringAny => ("during a fault".to_owned(), None),
-            Self::Before(fault) => {
-                (format!("before {fault} at {}", seconds(fault.from_ns)), Some(&fault.kind))
-            }
-            Self::Via(node) => (format!("with {node} as the {role}"), None),
-            Self::Concurrent => ("concurrently with another write to the cart".to_owned(), None),
+            Self::ShortlyBefore(kind) => format!("less than 1 s before {}", name(kind)),
+            Self::During(kind) => format!("during {}", name(kind)),
+            Self::DuringAny => "during a fault".to_owned(),
+            Self::Before(fault) => format!("before {fault} at {}", seconds(fault.from_ns)),
+            Self::Via(node) => format!("with {node} as the {role}"),
+            Self::Concurrent => "concurrently with another write to the cart".to_owned(),
         }
     }
 }

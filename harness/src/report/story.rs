@@ -28,7 +28,7 @@ pub(super) const FAILED_WRITE: &str = "failed write";
 /// The maximum number of stories about one class of anomalies.
 pub(super) const MAX_PER_CLASS: usize = 3;
 /// The maximum number of faults that a sentence names, and that a timeline shows.
-const MAX_NAMED: usize = 2;
+const MAX_NAMED: usize = 3;
 const MAX_DRAWN: usize = 8;
 
 /// One anomaly, explained.
@@ -62,7 +62,7 @@ pub(super) enum Role {
     /// A write that adds or removes the item.
     Write,
     Fault,
-    /// A concurrent write that seems to have replaced this one.
+    /// A concurrent write that no read shows together with this one.
     Concurrent,
     Read,
     /// A node's copy.
@@ -90,15 +90,11 @@ struct Addition<'a> {
 /// What happened between an acknowledged write and the reads that did not show it.
 #[derive(Default)]
 struct Interval<'a> {
-    /// The faults that were active at the acknowledgement.
+    /// The faults that overlapped the write.
     during: Vec<&'a Fault>,
-    /// The later faults, the most suspect first.
+    /// The faults that began later. Those after which a read still showed the write come last.
     later: Vec<&'a Fault>,
-    /// The number of those that no read cleared, by showing the write after they had ended.
-    suspects: usize,
-    /// The faults that can have destroyed a lost addition, even after reads began to miss it.
-    disk_losses: Vec<&'a Fault>,
-    /// The concurrent write that seems to have replaced this one.
+    /// A concurrent write that no read shows together with this one.
     rival: Option<&'a Operation>,
 }
 
@@ -147,7 +143,8 @@ impl Sources<'_> {
                 Some(_) => "Its removal",
                 None => "The last write",
             };
-            text += &format!(" {what} was acknowledged{}.", interval.acknowledgement(write));
+            text += &format!(" {what} was acknowledged{}.", acknowledgement(write));
+            text += &interval.overlaps();
         }
         let anchor = example.map_or(Anchor::Key(cart.clone()), |(id, _)| Anchor::Item(id.clone()));
         Story::new(DIVERGED, text, anchor, steps)
@@ -163,13 +160,13 @@ impl Sources<'_> {
             None => String::new(),
         };
         let text = format!(
-            "client {}'s write to {}{}{}{} was not acknowledged{error}, although no known \
-             fault explains it.",
+            "client {}'s write to {}{}{} was not acknowledged{error}, although no known fault \
+             explains it.{}",
             write.client,
             write.cart(),
             via(write),
             at(write.invoked),
-            interval.during(),
+            interval.overlaps(),
         );
         let mut steps = interval.steps();
         steps.push(Step::of(write, format!("write{}: not acknowledged", via(write)), Role::Write));
@@ -189,24 +186,32 @@ impl Story {
     }
 }
 
-impl Interval<'_> {
-    /// Returns ` via n1 at 1.234 s during the kill of n2`, as far as the history knows.
-    fn acknowledgement(&self, write: &Operation) -> String {
-        format!("{}{}{}", via(write), at(write.completed), self.during())
+impl<'a> Interval<'a> {
+    /// Returns a sentence on the faults that overlapped the write, and one on its rival.
+    fn overlaps(&self) -> String {
+        let mut text = String::new();
+        if !self.during.is_empty() {
+            text += &format!(" The write overlapped {}.", named(&self.during));
+        }
+        if let Some(rival) = self.rival {
+            let write = describe_write(rival);
+            text += &format!(
+                " Client {} concurrently {write}, and no later read shows both writes.",
+                rival.client
+            );
+        }
+        text
     }
 
-    fn during(&self) -> String {
-        if self.during.is_empty() {
-            String::new()
-        } else {
-            format!(" during {}", named(&self.during, false))
-        }
+    /// Puts faults that concern disks before the other later ones, even if they followed the miss.
+    fn prefer(&mut self, mut faults: Vec<&'a Fault>) {
+        faults.retain(|fault| !is_among(fault, &self.during));
+        self.later.retain(|fault| !is_among(fault, &faults));
+        self.later.splice(0..0, faults);
     }
 
     fn steps(&self) -> Vec<Step> {
-        let others = self.during.iter().chain(&self.later);
-        let others = others.filter(|fault| !is_among(fault, &self.disk_losses));
-        let faults = self.disk_losses.iter().chain(others).take(MAX_DRAWN).map(|fault| Step {
+        let faults = self.during.iter().chain(&self.later).take(MAX_DRAWN).map(|fault| Step {
             from_ns: fault.from_ns,
             to_ns: fault.to_ns,
             who: "nemesis".to_owned(),
@@ -241,51 +246,36 @@ impl<'a> Addition<'a> {
         let interval =
             promise.zip(onset.or(proof)).map(|(write, read)| self.interval(write, read, lost_ns));
         let mut interval = interval.unwrap_or_default();
-        let promised = promise.map(|write| interval.acknowledgement(write)).unwrap_or_default();
+        let promised = promise.map(acknowledgement).unwrap_or_default();
         let is_removal = promise.is_some_and(|write| !self.is_added_by(write));
         let mut text = self.sentence(anomaly.class, is_removal, &promised, proof);
+        text += &interval.overlaps();
 
-        let suspects = &interval.later[..interval.suspects];
         // The sentence about an item that came back has already named the proof.
         let is_new = |read: &&Operation| !is_removal || !read.has_event(anomaly.read_index);
         let since =
             onset.filter(is_new).map(|read| read.completed.time_ns).filter(|time_ns| *time_ns >= 0);
         if let Some(since) = since.map(seconds) {
             let verb = if is_removal { "returned" } else { "missed" };
-            text += &format!(" Reads always {verb} it from {since} on");
-            if !suspects.is_empty() {
-                text += &format!(", after {}", named(suspects, true));
-            }
-            text += ".";
-        } else if !suspects.is_empty() {
-            text += &format!(" In between came {}.", named(suspects, true));
-        }
-        if let Some(rival) = interval.rival {
-            let write = describe_write(rival);
-            text += &format!(
-                " Client {} concurrently {write}, and no read shows both writes.",
-                rival.client
-            );
+            text += &format!(" Reads always {verb} it from {since} on.");
         }
 
         // Reads can miss an addition long before it is lost, as when its only copy is cut off.
         let (copies, erasures) = copies(trace, self.sources.faults);
-        if anomaly.class == Class::Lost {
-            if let Some(TraceStep { node, time_ns, cause, .. }) = last_drop {
-                let time = seconds(*time_ns);
-                text += &format!(" {node} dropped the last copy at {time} ({cause}).");
-            } else if !erasures.is_empty() {
-                text += &format!(" It lost a copy in {}.", named(&erasures, true));
-                interval.disk_losses = erasures;
-            } else if let Some(write) = promise
-                && interval.rival.is_none()
-            {
-                let mut losses = self.disk_losses(write);
-                losses.retain(|loss| !is_among(loss, &suspects[..suspects.len().min(MAX_NAMED)]));
-                if !losses.is_empty() {
-                    text += &format!(" It may have lost a copy in {}.", named(&losses, true));
-                }
-                interval.disk_losses = losses;
+        let is_lost = anomaly.class == Class::Lost;
+        if let Some(TraceStep { node, time_ns, cause, .. }) = last_drop {
+            let time = seconds(*time_ns);
+            text += &format!(" {node} dropped the last copy at {time} ({cause}).");
+        } else if is_lost && !erasures.is_empty() {
+            text += &format!(" It lost a copy in {}.", named(&erasures));
+            interval.prefer(erasures);
+        } else {
+            if is_lost && let Some(write) = promise {
+                interval.prefer(self.disk_losses(write));
+            }
+            // A rival may have replaced the write before these began, so they are only drawn.
+            if interval.rival.is_none() && !interval.later.is_empty() {
+                text += &format!(" After the write came {}.", named(&interval.later));
             }
         }
 
@@ -373,37 +363,28 @@ impl<'a> Addition<'a> {
     /// Collects what happened between `write` and `miss`, a read that does not show it. If the
     /// last copy is known to have been dropped at `lost_ns`, no later fault can be the cause.
     fn interval(&self, write: &Operation, miss: &Operation, lost_ns: Option<i64>) -> Interval<'a> {
-        let Sources { faults, pattern, .. } = self.sources;
         let sightings = || self.reads_after(write).filter(|read| self.is_shown(write, read));
         let last_seen = sightings().rfind(|read| read.invoked.index < miss.invoked.index);
         let last_seen_ns = last_seen.map_or(0, |read| read.invoked.time_ns);
-        let is_typical = |fault: &Fault| pattern.kind.as_ref() == Some(&fault.kind);
-        let is_cleared =
-            |fault: &Fault| !is_typical(fault) && fault.to_ns.is_some_and(|to| to < last_seen_ns);
         let until_ns = miss.completed.time_ns.min(lost_ns.unwrap_or(i64::MAX));
-        let mut faults: Vec<_> = faults.between(write.completed.time_ns, until_ns).collect();
-        faults.sort_by_key(|fault| (is_cleared(fault), !is_typical(fault)));
+        let written_ns = write.completed.time_ns;
+        let faults = self.sources.faults.between(write.invoked.time_ns, until_ns.max(written_ns));
+        let (during, mut later): (Vec<_>, Vec<_>) =
+            faults.partition(|fault| fault.from_ns <= written_ns);
+        later.sort_by_key(|fault| fault.to_ns.is_some_and(|to| to < last_seen_ns));
 
-        // Writes overlap all the time. It is evidence only if one appears in the other's place,
-        // and either no fault explains that or the overlaps are a pattern.
+        // Writes overlap all the time, so one that a read shows beside this one is no rival.
         let is_rival = |other: &&Operation| {
-            other.invoked.index < write.completed.index
+            !other.is_read()
+                && other.invoked.index < write.completed.index
                 && write.invoked.index < other.completed.index
                 && other.outcome != EventType::Fail
                 && !self.is_written_by(other)
-                && has_effect(other, miss)
                 && !sightings().any(|read| has_effect(other, read))
         };
-        let rival = self.operations.iter().copied().find(is_rival);
-        let rival = rival.filter(|_| faults.is_empty() || pattern.is_concurrent);
-        let (during, mut later): (Vec<_>, Vec<_>) =
-            faults.into_iter().partition(|fault| fault.from_ns <= write.completed.time_ns);
-        // The rival has replaced the write, so the faults that followed found it lost already.
-        if let Some(rival) = rival {
-            later.retain(|fault| fault.from_ns <= rival.completed.time_ns);
-        }
-        let suspects = later.iter().filter(|fault| !is_cleared(fault)).count();
-        Interval { during, later, suspects, rival, disk_losses: Vec::new() }
+        let rivals = self.operations.iter().copied().filter(is_rival);
+        let rival = rivals.min_by_key(|other| !has_effect(other, miss));
+        Interval { during, later, rival }
     }
 
     /// Returns the faults that can have destroyed a copy of `write`. Those after which no read
@@ -582,14 +563,8 @@ fn is_among(fault: &Fault, faults: &[&Fault]) -> bool {
 }
 
 /// Names the first few faults: `the kill of n1 at 3.000 s and 2 other faults`.
-pub(super) fn named(faults: &[&Fault], with_times: bool) -> String {
-    let name = |fault: &&Fault| {
-        if with_times {
-            format!("{fault} at {}", seconds(fault.from_ns))
-        } else {
-            fault.to_string()
-        }
-    };
+pub(super) fn named(faults: &[&Fault]) -> String {
+    let name = |fault: &&Fault| format!("{fault} at {}", seconds(fault.from_ns));
     let mut names: Vec<_> = faults.iter().take(MAX_NAMED).map(name).collect();
     if faults.len() > MAX_NAMED {
         names.push(counted((faults.len() - MAX_NAMED) as u64, "other fault"));
@@ -603,13 +578,13 @@ fn quantities(all: impl Iterator<Item = String>) -> String {
     if all.is_empty() { "none".to_owned() } else { listed(&all, "and") }
 }
 
-/// Whether `read` shows the effect of `write`. An empty cart is no sign of a removal.
+/// Whether `read` shows the effect of `write`.
 fn has_effect(write: &Operation, read: &Operation) -> bool {
     let has = |add_id: &String| read.returned().iter().any(|item| item.add_id == *add_id);
     match (write.added(), write.removed()) {
         (Some(item), _) => has(&item.add_id),
         (None, []) => false,
-        (None, removed) => !read.returned().is_empty() && !removed.iter().any(has),
+        (None, removed) => !removed.iter().any(has),
     }
 }
 
@@ -646,6 +621,11 @@ fn via(operation: &Operation) -> String {
         Some(node) => format!(" (first choice {node})"),
         None => String::new(),
     }
+}
+
+/// Returns ` via n1 at 1.234 s`, as far as the history knows.
+fn acknowledgement(write: &Operation) -> String {
+    via(write) + &at(write.completed)
 }
 
 /// Returns ` at 1.234 s`, or nothing if the history has no times.

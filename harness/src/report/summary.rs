@@ -449,6 +449,9 @@ pub(super) fn list(counts: &BTreeMap<impl AsRef<str>, u64>) -> String {
 /// Reports the availability of writes. For carts, the headline figure is that of the sloppy clients
 /// that may fail over, and the other kinds follow. The gap is that of all clients.
 pub(super) fn availability(history: &History) -> Option<Row> {
+    if history.availability.is_ambiguous() {
+        return None;
+    }
     let writable = history.availability.writes().percent()?;
     let mut text = format!("writable {writable} of the time {}", history.availability.limit());
     text.extend(history.availability.other_writes().map(|others| format!(" ({others})")));

@@ -18,7 +18,7 @@ use super::{
     outcome::{BAD_ARGUMENTS, CRASHED, Outcome, UNKNOWN},
 };
 use crate::{
-    report::{FSYNC, brief, junit, markdown},
+    report::{FSYNC, brief, junit, markdown, prune},
     run_dir::RunDir,
     runtime,
     words::{counted, relative},
@@ -76,7 +76,7 @@ pub(super) fn run(
         if let Some(run) =
             outcome.dir.as_ref().filter(|_| outcome.exit_code == 0 && !spec.args.keep_data)
         {
-            let pruned = [HISTORY, "nodes"].into_iter().try_for_each(|name| run.remove(name));
+            let pruned = [HISTORY, "nodes"].into_iter().try_for_each(|name| prune(run, name));
             pruned.unwrap_or_else(|error| say(&format!("{error:#}")));
         }
         outcomes.push(outcome);
@@ -256,6 +256,9 @@ mod tests {
             let dir = outcome.dir.expect("a directory");
             assert_eq!((outcome.exit_code, dir.join(HISTORY).exists()), (exit_code, is_kept));
             assert!(dir.join("results.json").exists(), "{flags}");
+            let page = fs::read_to_string(dir.join("report.html")).expect("a page");
+            assert_eq!(page.contains(r#"href="history.jsonl""#), is_kept, "{flags}");
+            assert!(page.contains(r#"href="results.json""#), "{flags}");
         }
     }
 

@@ -33,6 +33,30 @@ async function openCampaign(/** @type {string} */ flags) {
   return JSON.parse(readFileSync("store/latest/results.json", "utf8"));
 }
 
+/** Opens the report of a history in Jepsen's form. Each event is its time in seconds and EDN. */
+async function openJepsen(/** @type {string} */ checker, /** @type {[number, string][]} */ events) {
+  const lines = events.map(([time, event]) => `{:time ${Math.round(time * 1e9)} ${event}}\n`);
+  writeFileSync("jepsen.edn", lines.join(""));
+  runInvalid(`check jepsen.edn --checker ${checker} --report ${checker}.html`);
+  await page.goto(pathToFileURL(`${checker}.html`).href);
+  await assertFitsAPhone();
+}
+
+/**
+ * Returns the events of an operation that takes 10 ms.
+ * @param {number} time @param {number} client @param {string} f @param {string} value
+ * @returns {[number, string][]}
+ */
+function operation(time, client, f, value, type = "ok") {
+  const event = `:process ${client} :f :${f} :value ${value}`;
+  return [[time, `:type :invoke ${event}`], [time + 0.01, `:type :${type} ${event}`]];
+}
+
+/** @param {number} time @param {string} f @param {string} value @returns {[number, string][]} */
+function nemesis(time, f, value) {
+  return ["nil", value].map(it => [time, `:process :nemesis :type :info :f :${f} :value ${it}`]);
+}
+
 /** Asserts that no check or name is off the screen, and that no text of a chart is scaled down. */
 async function assertFitsAPhone() {
   await page.locator("details").evaluateAll(all => all.forEach(it => it.setAttribute("open", "")));
@@ -140,11 +164,69 @@ async function timelineHasOneAxisWithZoomAndFilters() {
   assert.match(await page.locator("#events .clicked").innerText(), /switch-master/);
 }
 
+async function jepsensRegisterHistoryKeepsItsFaultsAndClientsApart() {
+  const split = `"db-1" #{"db-3" "db-4"} "db-2" #{"db-3" "db-4"}
+                 "db-3" #{"db-1" "db-2"} "db-4" #{"db-1" "db-2"}`;
+  await openJepsen("cas-register", [
+    ...operation(0, 0, "write", "[10 1]"),
+    ...operation(1, 1, "cas", "[2 [3 4]]", "fail"),
+    ...nemesis(2, "start-partition", `[:isolated {${split}}]`),
+    ...nemesis(2.1, "start-bitflip", "nil"),
+    ...nemesis(2.2, "start-truncation", "nil"),
+    ...operation(3, 1_000_000, "write", "[9 1]"),
+    ...operation(4, 1_000_001, "write", "[9 2]", "info"),
+    ...operation(9, 1_000_002, "read", "[9 nil]"),
+    ...nemesis(9.5, "stop-partition", ":network-healed"),
+    ...nemesis(9.6, "kill", `{"db-1" :killed}`),
+  ]);
+  assert.match(await page.locator(".reasons").innerText(), /partition db-1 db-2 \| db-3 db-4/);
+  assert.doesNotMatch(await page.locator("body").innerText(), /writable|on another value/);
+  const keys = await page.locator("#key option").allInnerTexts();
+  assert.deepEqual(keys, ["key 2", "key 9 (anomaly)", "key 10"]);
+  const lines = await page.locator(".plot polyline").evaluateAll(all =>
+    all.map(line => line.getBoundingClientRect().width));
+  assert(lines.length && lines.every(width => width > 2), `${lines}`);
+
+  const names = await page.locator("#lanes .name").evaluateAll(all =>
+    all.map(name => name.firstChild?.textContent));
+  for (const lane of ["client 1000002", "db-1", "db-2↔db-4"]) assert(names.includes(lane), lane);
+  const name = await page.locator(".lanes > svg text").first().boundingBox();
+  const picture = await page.locator(".lanes .scroll").boundingBox();
+  assert(name && picture && name.x + name.width <= picture.x, "a name is under the bars");
+  const [first, second] = await page.locator("#lanes .label", { hasText: /bitflip|truncation/ })
+    .evaluateAll(all => all.map(label => label.getBoundingClientRect().toJSON()));
+  assert(first.right < second.left, "the labels overlap");
+  const fill = (/** @type {string} */ style) =>
+    page.locator(`#lanes rect.${style}`).first().evaluate(bar => getComputedStyle(bar).fill);
+  assert.notEqual(await fill("other"), await fill("unknown"));
+
+  for (let round = 0; round < 8; round++) await press("Zoom in");
+  assert.equal(await page.locator("#lanes .anomaly").count(), 1);
+  await page.locator("#search").fill("nothing has this");
+  await page.locator("#with-operations").uncheck();
+  await page.locator("#anomalies a").click();
+  await page.locator("#events .anomaly").waitFor();
+}
+
+async function setShowsTheReadThatMissedAnElement() {
+  const start = [...operation(0, 0, "add", "7"), ...operation(1, 1, "read", "[]")];
+  await openJepsen("set-full-linearizable", [...start, ...operation(2, 2, "read", "[7]")]);
+  assert.match(await page.locator("#selected").innerText(), /^stale read: .*missed by client 1's/);
+  assert.match(await page.locator("#events .anomaly").last().innerText(), /without the item/);
+  assert(await page.locator("#key").isHidden());
+
+  await openJepsen("set", [...start, ...operation(2, 2, "add", "8")]);
+  const lost = await page.locator("#anomalies li").last().innerText();
+  assert.match(lost, /^lost: .*add 8.*missed by client 1's read.*only the last successful read/);
+}
+
 try {
   for (const test of [
     everyLostItemIsListedAndLinksToItsPlace,
     registerShowsTheLongestLegalOrder,
     timelineHasOneAxisWithZoomAndFilters,
+    jepsensRegisterHistoryKeepsItsFaultsAndClientsApart,
+    setShowsTheReadThatMissedAnElement,
   ]) {
     await test();
     assert.deepEqual(errors, []);

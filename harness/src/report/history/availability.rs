@@ -24,6 +24,9 @@ pub(crate) struct Availability {
     pub(crate) longest_gap_ms: Option<f64>,
     /// The end of the latest quiet point, during which the clients were held back.
     pub(crate) resumed_ns: i64,
+    /// Whether a `cas` failed, and whether the history marks those that met another value.
+    pub(super) has_failed_cas: bool,
+    pub(super) marks_conditions: bool,
     failover_reads: Uptime,
     all_reads: Uptime,
     pub(crate) cart_writes: BTreeMap<ClientKind, Uptime>,
@@ -60,6 +63,12 @@ impl Availability {
         if operation.is_write {
             record(&mut self.all_writes);
         }
+    }
+
+    /// Whether outages cannot be told from answers. Jepsen records a `cas` that met another value
+    /// like any other failure.
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        self.has_failed_cas && !self.marks_conditions
     }
 
     /// Names the time limit that the shares rest on: `within 2s`.

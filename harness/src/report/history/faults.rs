@@ -2,7 +2,11 @@
 //! campaign's schedule, so that `cartwheel check` gives the same ones. The checker pairs the
 //! events, and this module describes the faults.
 
-use std::{collections::BTreeMap, fmt, iter, sync::OnceLock};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, iter,
+    sync::OnceLock,
+};
 
 use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_checker::{
@@ -11,7 +15,10 @@ use cartwheel_checker::{
     writable::pairing::{Pairing, is_fault_event},
 };
 
-use crate::words::listed;
+use crate::words::{counted, listed};
+
+/// The maximum number of nodes by which a side of a partition is named.
+const MAX_LISTED: usize = 6;
 
 /// The nouns for the events whose names do not make one.
 const NOUNS: [(&str, &str); 12] = [
@@ -46,7 +53,7 @@ pub(crate) struct Fault {
     /// A noun: `kill`, `power loss`.
     pub(crate) kind: String,
     /// The nodes that it affects most, such as the minority side of a partition. A partition
-    /// without two sides has none.
+    /// without a minority side has none.
     pub(crate) nodes: Vec<String>,
     /// Negative if the history has no times.
     pub(crate) from_ns: i64,
@@ -125,15 +132,62 @@ impl Fault {
         let how = first_name(&value);
         let noun = NOUNS.iter().find(|(event, _)| *event == f).map(|(_, noun)| *noun);
         let command = how.filter(|_| f == "start-command");
-        let kind = noun.or(command).unwrap_or(f.trim_start_matches("start-")).to_owned();
-        let mut mentions = BTreeMap::new();
-        if !matches!(how, Some("ring" | "bridge" | "one-way")) {
-            count_nodes(&value, &mut mentions);
+        // Jepsen's partitioner may begin with a plain `start`.
+        let partition = (f == "start" && how == Some("isolated")).then_some("partition");
+        let kind = partition.or(noun).or(command).unwrap_or(f.trim_start_matches("start-"));
+        let kind = kind.to_owned();
+
+        let mut fault = Self { kind, nodes: Vec::new(), from_ns, to_ns: None, begin: (f, value) };
+        if fault.kind != "partition" {
+            let mut mentions = BTreeMap::new();
+            count_nodes(fault.value(), &mut mentions);
+            let max = mentions.values().max();
+            let nodes = mentions.iter().filter(|(_, count)| Some(*count) == max);
+            fault.nodes = nodes.map(|(node, _)| node.to_string()).collect();
+        } else if let Some([smaller, larger]) = fault.sides()
+            && smaller.len() < larger.len()
+        {
+            fault.nodes = smaller.into_iter().map(str::to_owned).collect();
         }
-        let max = mentions.values().max();
-        let nodes = mentions.iter().filter(|(_, count)| Some(*count) == max);
-        let nodes = nodes.map(|(node, _)| node.to_string()).collect();
-        Self { kind, nodes, from_ns, to_ns: None, begin: (f, value) }
+        fault
+    }
+
+    /// The sender and the receiver of each link that a partition cuts. As in Jepsen, its value is a
+    /// name and a map from each node to those that it does not hear.
+    pub(crate) fn cut_links(&self) -> BTreeSet<[&str; 2]> {
+        let mut links = BTreeSet::new();
+        if self.kind == "partition"
+            && let Some([_, Value::Map(unheard)]) = self.value().elements().as_deref()
+        {
+            for (receiver, senders) in unheard {
+                let senders = senders.elements().into_iter().flatten();
+                links.extend(senders.filter_map(|it| Some([it.name()?, receiver.name()?])));
+            }
+        }
+        links
+    }
+
+    /// The two sides of a partition, the smaller first, if it cuts exactly the links between them.
+    fn sides(&self) -> Option<[Vec<&str>; 2]> {
+        let links = self.cut_links();
+        let mut sides = links.first()?.map(|end| {
+            let mut side: Vec<_> = links.iter().filter(|it| it[0] == end).map(|it| it[1]).collect();
+            side.sort_by_key(|node| (node.len(), *node));
+            side
+        });
+        sides.reverse();
+        sides.sort_by_key(Vec::len);
+
+        let [one, other] = &sides;
+        let are_apart = |a, b| links.contains(&[a, b]) && links.contains(&[b, a]);
+        let is_split = links.len() == 2 * one.len() * other.len()
+            && one.iter().all(|a| other.iter().all(|b| are_apart(*a, *b)));
+        (is_split && self.shape().is_none()).then_some(sides)
+    }
+
+    /// The shape of a partition, if it is one that has no two sides.
+    fn shape(&self) -> Option<&str> {
+        first_name(self.value()).filter(|name| matches!(*name, "ring" | "bridge" | "one-way"))
     }
 
     /// The value of the event that began it.
@@ -174,17 +228,22 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.kind.as_str(), listed(&self.nodes, "and")) {
-            ("partition", nodes) if nodes.is_empty() => {
-                write!(f, "the {} partition", first_name(&self.begin.1).unwrap_or("network"))
-            }
+            ("partition", _) => match self.sides() {
+                Some([one, other]) => write!(f, "the partition {} | {}", side(&one), side(&other)),
+                None => write!(f, "the {} partition", self.shape().unwrap_or("network")),
+            },
             (kind, nodes) if nodes.is_empty() => write!(f, "the {kind}"),
-            ("partition", nodes) => write!(f, "the partition that isolated {nodes}"),
             (kind @ ("kill" | "pause" | "wipe" | "rollback" | "removal"), nodes) => {
                 write!(f, "the {kind} of {nodes}")
             }
             (kind, nodes) => write!(f, "the {kind} on {nodes}"),
         }
     }
+}
+
+/// Names a side of a partition: `n1 n2`, or `7 nodes`.
+fn side(nodes: &[&str]) -> String {
+    if nodes.len() > MAX_LISTED { counted(nodes.len() as u64, "node") } else { nodes.join(" ") }
 }
 
 /// The name with which a value begins: the shape of a partition, or the name of a command.

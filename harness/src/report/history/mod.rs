@@ -136,6 +136,11 @@ impl History {
             if let Some(setup) = Setup::from_event(&event) {
                 history.availability.concurrency = setup.concurrency;
                 history.availability.timeout = setup.timeout_ms.map(Duration::from_millis);
+                history.availability.marks_conditions = true;
+            }
+            if event.f == "cas" && event.event_type == EventType::Fail {
+                history.availability.has_failed_cas = true;
+                history.availability.marks_conditions |= is_failed_condition(&event);
             }
             if event.process == Process::nemesis() {
                 if event.f == "quiet" && event.value.name() == Some("begins") {
@@ -293,9 +298,7 @@ impl Operation {
 
     fn complete(&mut self, event: Event) {
         self.completed = Moment { index: event.index, time_ns: event.time };
-        let is_answer = event.event_type == EventType::Fail
-            && event.error.as_ref().and_then(Value::name) == Some(CONDITION_FAILED);
-        self.outcome = if is_answer { EventType::Ok } else { event.event_type };
+        self.outcome = if is_failed_condition(&event) { EventType::Ok } else { event.event_type };
         self.is_strict |= event.strict;
         self.is_final |= event.final_read;
         self.is_local |= event.local;
@@ -356,6 +359,11 @@ impl Operation {
         let Some(CartValue::Read { items: Some(items), .. }) = &self.value else { return &[] };
         items
     }
+}
+
+fn is_failed_condition(event: &Event) -> bool {
+    event.event_type == EventType::Fail
+        && event.error.as_ref().and_then(Value::name) == Some(CONDITION_FAILED)
 }
 
 fn is_write(event: &Event) -> bool {

@@ -54,8 +54,8 @@ fn list(anomalies: &[Anomaly], count: usize) -> String {
         return String::new();
     }
     let mut items = String::new();
-    for (number, Anomaly { class, anchor, key_name, text, .. }) in anomalies.iter().enumerate() {
-        let place = link(number, &escape(&format!("{class} in {key_name}")));
+    for (number, Anomaly { title, anchor, text, .. }) in anomalies.iter().enumerate() {
+        let place = link(number, &escape(title));
         let _ = write!(items, "<li>{place}: {}", escape(text));
         if let Anchor::Item(item) = anchor {
             let _ = write!(items, " (item <code>{}</code>)", escape(item));

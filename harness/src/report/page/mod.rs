@@ -139,6 +139,12 @@ fn render(
     ))
 }
 
+/// Returns a campaign's page without its links to this file, or into this directory.
+pub(super) fn without_links(page: &str, name: &str) -> String {
+    let link = format!("<a href=\"{name}");
+    page.split_inclusive('\n').filter(|line| !line.starts_with(&link)).collect()
+}
+
 /// Renders the timeline with its data and its script, unless it is empty.
 fn viewer(timeline: &Timeline) -> serde_json::Result<String> {
     if timeline.is_empty() {
@@ -203,14 +209,13 @@ fn property(property: &Property) -> String {
 }
 
 fn details(campaign: &Finished<'_, impl Explained>, logs: &[String]) -> String {
-    let link = |dir: &str, name: &str| format!(r#"<a href="{dir}{0}">{0}</a> "#, escape(name));
     let results = campaign.results;
     let mut rows = vec![("reproduce", format!("<code>{}</code>", escape(&results.command)))];
     rows.extend(results.simulated.as_ref().map(|text| ("simulator", escape(text))));
-    let place = "(files in the campaign's directory)";
-    if !logs.is_empty() {
-        rows.push(("logs", logs.iter().map(|log| link("nodes/", log)).collect::<String>() + place));
-    }
-    rows.push(("files", FILES.map(|file| link("", file)).concat() + place));
+    let logs = logs.iter().map(|log| format!("nodes/{}", escape(log)));
+    let files = FILES.map(str::to_owned).into_iter().chain(logs);
+    // Each link has a line of its own, so that it can be removed.
+    let links: String = files.map(|file| format!("\n<a href=\"{file}\">{file}</a>")).collect();
+    rows.push(("files", links + "\n(in the campaign's directory)"));
     rows.iter().map(|(label, html)| row(label, html)).collect()
 }

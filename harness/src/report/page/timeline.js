@@ -17,7 +17,7 @@
  * @property {[number, number][]} [returned] The ranges of the anomalies whose items it returned.
  *
  * @typedef {object} Anomaly
- * @property {string} class
+ * @property {string} title
  * @property {string} key
  * @property {string} text
  * @property {number} from
@@ -59,12 +59,13 @@
  * @property {Operation} [operation]
  */
 
-/** The width of the lanes' names, and the heights of the axis and of a lane, in pixels. */
-const NAMES = 72;
+/** The least width of the lanes' names, and the heights of the axis and of a lane, in pixels. */
+const MIN_NAMES = 72;
 const AXIS = 20;
 const LANE = 22;
-/** The approximate width of one character of a label. */
+/** The approximate width of one character of a label, and of a name, which may be all digits. */
 const CHARACTER = 6.2;
+const DIGIT = 7;
 /** The most lanes each of clients, of nodes and of links, and the most rows of a list. */
 const MAX_LANES = 40;
 const MAX_ROWS = 500;
@@ -89,8 +90,9 @@ const whole = wholeRun();
 
 /** The period in view. */
 let view = whole;
-/** The width of the chart when it was drawn, in pixels. */
+/** The widths of the chart and of its lanes' names when it was drawn, in pixels. */
 let chartWidth = 0;
+let namesWidth = 0;
 /** The number of the selected anomaly, or -1. */
 let selected = -1;
 /** The items that pass the filters, in the order of their beginnings. @type {Item[]} */
@@ -219,7 +221,7 @@ const isInView = (/** @type {{from: number, to: number}} */ { from, to }) =>
 /** Returns the horizontal position of a time, or the nearer edge if it is out of view. */
 function xOf(/** @type {number} */ time) {
   const share = Math.min(Math.max((time - view.from) / (view.to - view.from), 0), 1);
-  return NAMES + share * (chartWidth - NAMES - 3);
+  return namesWidth + share * (chartWidth - namesWidth - 3);
 }
 
 /** Returns the names of the lanes from top to bottom, and the number of those that do not fit. */
@@ -247,7 +249,7 @@ function laneNames(/** @type {Item[]} */ visible) {
 
 /** Returns the grid lines and their times. */
 function axis(/** @type {number} */ height) {
-  const least = Math.max((view.to - view.from) * 90 / (chartWidth - NAMES), 1);
+  const least = Math.max((view.to - view.from) * 90 / (chartWidth - namesWidth), 1);
   const power = 10 ** Math.floor(Math.log10(least));
   const step = power * ([1, 2, 5].find(factor => factor * power >= least) ?? 10);
   const digits = Math.max(0, 9 - Math.floor(Math.log10(step)));
@@ -266,10 +268,13 @@ function axis(/** @type {number} */ height) {
 /** Returns the bars of the items. Of those that would cover the same pixels, one is drawn. */
 function bars(/** @type {Item[]} */ visible, /** @type {Map<string, number>} */ tops) {
   const drawn = new Set();
+  /** Where the last label of each lane ends. The bars of faults may overlap, but not those. */
+  const labelEnds = new Map();
   /** @type {Element[]} */
   const below = [];
   /** @type {Element[]} */
   const above = [];
+  const texts = [];
   for (const item of visible) {
     const x = Math.round(xOf(item.from));
     const width = Math.max(Math.round(xOf(item.to)) - x, item.style === "log" ? 2 : 3);
@@ -286,14 +291,16 @@ function bars(/** @type {Item[]} */ visible, /** @type {Map<string, number>} */ 
       itemOfBar.set(bar, item);
       const layer = isLog || item.style === "anomaly" ? above : below;
       layer.push(bar);
-      const room = Math.floor((width - 6) / CHARACTER);
+      const start = Math.max(x + 4, labelEnds.get(lane) ?? 0);
+      const room = Math.floor((x + width - 2 - start) / CHARACTER);
       if (label && room >= Math.min(label.length, 8)) {
         const text = label.length > room ? `${label.slice(0, room - 1)}…` : label;
-        layer.push(svg("text", { class: "label", x: x + 4, y: top + 15 }, text));
+        texts.push(svg("text", { class: "label", x: start, y: top + 15 }, text));
+        labelEnds.set(lane, start + (text.length + 2) * CHARACTER);
       }
     }
   }
-  return [...below, ...above];
+  return [...below, ...above, ...texts];
 }
 
 /** Returns a line through the instants at which the legal order's operations take effect. */
@@ -314,13 +321,17 @@ function linearization(/** @type {Map<string, number>} */ tops) {
 
 /** Draws the lanes, and returns the number of those that do not fit. */
 function showLanes(/** @type {Item[]} */ visible) {
-  chartWidth = Math.max(chart.clientWidth, 2 * NAMES);
+  chartWidth = Math.max(chart.clientWidth, 3 * MIN_NAMES);
   const { names, omitted } = laneNames(visible);
+  const longest = Math.max(...names.map(name => name.length));
+  const room = Math.min(longest, Math.floor(chartWidth / 3 / DIGIT));
+  namesWidth = Math.max(room * DIGIT + 6, MIN_NAMES);
   const tops = new Map(names.map((name, index) => [name, AXIS + index * LANE]));
   const height = AXIS + names.length * LANE;
   const frames = [...tops].flatMap(([name, top]) => {
-    const short = name.length > 11 ? `${name.slice(0, 10)}…` : name;
-    const text = svg("text", { class: "name", x: NAMES - 6, y: top + 15 }, short);
+    const ends = `${name.slice(0, room / 2 - 1)}…${name.slice(-room / 2)}`;
+    const short = name.length > room ? ends : name;
+    const text = svg("text", { class: "name", x: namesWidth - 6, y: top + 15 }, short);
     text.append(svg("title", {}, name));
     return [svg("line", { x2: "100%", y1: top + LANE, y2: top + LANE }), text];
   });
@@ -436,6 +447,17 @@ function moveView(/** @type {number} */ start, /** @type {number} */ end) {
   showView();
 }
 
+/** Halves the view around the anomaly in it, or around its beginning if not all of it fits. */
+function zoomIn() {
+  const marked = items.filter(item => item.style === "anomaly" && isInView(item));
+  const from = Math.max(marked.at(0)?.from ?? view.from, view.from);
+  const to = Math.min(marked.at(-1)?.to ?? view.to, view.to);
+  const half = (view.to - view.from) / 4;
+  const centre = Math.min((from + to) / 2, marked.length ? from + 0.9 * half : Infinity);
+  setView(centre - half, centre + half);
+  showView();
+}
+
 /** Returns the period that explains an anomaly. */
 function periodOf(/** @type {Anomaly} */ { from, to, legalOrder: positions }) {
   if (positions) {
@@ -462,9 +484,11 @@ function select(/** @type {number} */ keyIndex, /** @type {number} */ number) {
   const anomaly = data.anomalies[number];
   byId("selected").hidden = !anomaly;
   if (anomaly) {
-    const title = html("b", "", `${anomaly.class} in ${anomaly.key}: `);
+    const title = html("b", "", `${anomaly.title}: `);
     byId("selected").replaceChildren(title, anomaly.text);
     field("node").value = "";
+    field("search").value = "";
+    field("with-operations").checked = true;
     const { from, to } = periodOf(anomaly);
     setView(from - (to - from) / 8, to + (to - from) / 8);
   }
@@ -509,7 +533,7 @@ function beginDrag(/** @type {PointerEvent} */ down) {
     drag.abort();
     const [start, end] = ends(event);
     if (end - start >= MIN_DRAG) {
-      const [from, to] = [start, end].map(x => (x - NAMES) / (xOf(view.to) - NAMES));
+      const [from, to] = [start, end].map(x => (x - namesWidth) / (xOf(view.to) - namesWidth));
       moveView(Math.max(from, 0), Math.min(to, 1) - 1);
     } else {
       clicked = itemOfBar.get(down.target ?? chart);
@@ -522,9 +546,11 @@ function beginDrag(/** @type {PointerEvent} */ down) {
 byId("needs-script").hidden = true;
 byId("viewer").hidden = false;
 const anomalousKeys = new Set(data.anomalies.map(anomaly => anomaly.key));
-data.keys.forEach(({ name }, index) => {
-  byId("key").append(new Option(anomalousKeys.has(name) ? `${name} (anomaly)` : name, `${index}`));
+data.keys.sort((one, other) => byName(one.name, other.name)).forEach(({ name }, index) => {
+  const mark = anomalousKeys.has(name) ? " (anomaly)" : "";
+  byId("key").append(new Option((name || "other") + mark, `${index}`));
 });
+byId("keys").hidden = data.keys.every(key => !key.name);
 fillOptions("node", [...data.nodes].sort(byName));
 
 byId("key").addEventListener("change", () => select(Number(field("key").value), -1));
@@ -534,7 +560,7 @@ byId("search").addEventListener("input", showView);
 byId("with-operations").addEventListener("change", showView);
 byId("earlier").addEventListener("click", () => moveView(-0.5, -0.5));
 byId("later").addEventListener("click", () => moveView(0.5, 0.5));
-byId("zoom-in").addEventListener("click", () => moveView(0.25, -0.25));
+byId("zoom-in").addEventListener("click", zoomIn);
 byId("zoom-out").addEventListener("click", () => moveView(-0.5, 0.5));
 byId("whole").addEventListener("click", () => {
   view = whole;

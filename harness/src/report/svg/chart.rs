@@ -226,13 +226,16 @@ impl Charts {
             r#"<svg viewBox="0 0 {WIDTH} {HEIGHT}" height="{HEIGHT}" preserveAspectRatio="none">"#
         );
         for (class, share) in [("p99", 0.99), ("ok", 0.5)] {
-            let point = |(at, ms): (usize, Option<f64>)| {
-                Some(format!("{:.1},{:.1} ", (at as f64 + 0.5) * width, y(ms?)))
-            };
+            let point = |(at, ms): (usize, Option<f64>)| Some([(at as f64 + 0.5) * width, y(ms?)]);
             let points: Vec<_> = of(share).enumerate().map(point).collect();
             // The line has a gap where no operation succeeded.
             for part in points.split(Option::is_none).filter(|part| !part.is_empty()) {
-                let points: String = part.iter().flatten().map(String::as_str).collect();
+                let mut line: Vec<_> = part.iter().flatten().copied().collect();
+                // A single point would be invisible, so it spans its column.
+                if let [[x, y]] = line[..] {
+                    line = vec![[x - width / 2.0, y], [x + width / 2.0, y]];
+                }
+                let points: String = line.iter().map(|[x, y]| format!("{x:.1},{y:.1} ")).collect();
                 let _ = write!(svg, r#"<polyline class="{class}" points="{points}"/>"#);
             }
         }

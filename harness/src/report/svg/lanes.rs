@@ -13,8 +13,6 @@ use crate::words::{escape, seconds};
 
 /// The width of the picture, unless its labels need more.
 const MIN_WIDTH: f64 = 270.0;
-/// The width of the names of the lanes.
-const NAMES: f64 = 70.0;
 /// The space before the first event, and after the last.
 const LEFT: f64 = 2.0;
 const RIGHT: f64 = 30.0;
@@ -64,6 +62,8 @@ pub(crate) fn render(bars: &[Bar], verdict: &str) -> String {
     let lanes: BTreeSet<_> = bars.iter().map(lane_of).collect();
     let height = TOP + lanes.len() as f64 * LANE;
 
+    let longest = lanes.last().map_or(0, |(process, _)| format!("client {process}").len());
+    let names_width = (longest + 1) as f64 * CHARACTER;
     let mut names = String::new();
     let mut svg = String::new();
     for (row, lane) in lanes.iter().enumerate() {
@@ -106,7 +106,7 @@ pub(crate) fn render(bars: &[Bar], verdict: &str) -> String {
     format!(
         r#"<figure class="lanes"><figcaption><span>Selected operations on this key, in order, not to
 scale</span>{}</figcaption>
-<svg width="{NAMES}" height="{height}">{names}</svg><div class="scroll">
+<svg width="{names_width}" height="{height}">{names}</svg><div class="scroll">
 <svg width="{width:.0}" height="{height}" role="img" aria-label="Operations by client">{svg}</svg>
 </div></figure>"#,
         legend(&kinds.into_iter().map(style).collect::<Vec<_>>()),

@@ -1,4 +1,4 @@
-//! Tests that explanations point at the cause, on small histories with one client for each write.
+//! Tests that stories state what overlapped, on small histories with one client for each write.
 
 use cartwheel_checker::Value;
 
@@ -90,13 +90,13 @@ fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
     script.read(9_000, "c", &["eggs"], Event::with_final);
     let summary = script.check();
     let (text, steps) = example(&summary);
-    let expected = "\"milk\" in c was acknowledged (first choice n1) at 1.000 s during the \
-                    partition that \
-        isolated n1 and never removed, but no final read has it. Reads always missed it from \
-        3.000 s on, after the power loss on n1 and n2 at 2.000 s.";
+    let expected = "\"milk\" in c was acknowledged (first choice n1) at 1.000 s and never removed, \
+        but no final read has it. The write overlapped the partition n1 | n2 n3 at 0.900 s. \
+        Reads always missed it from 3.000 s on. After the write came the power loss on n1 and n2 \
+        at 2.000 s and the pause of n2 at 1.200 s.";
     assert!(text.ends_with(expected), "{text}");
     let expected = [
-        "partition that isolated n1, until 1.100 s",
+        "partition n1 | n2 n3, until 1.100 s",
         "adds \"milk\" (first choice n1): acknowledged",
         "pause of n2, until 1.300 s",
         "read: present",
@@ -129,7 +129,7 @@ fn a_loss_names_the_disk_loss_after_the_first_miss_which_ends_the_copy() {
 
         let (summary, _) = report(&events, &results, PlatformKind::Proxy);
         let (text, steps) = example(&summary);
-        assert!(text.ends_with(&format!("have lost a copy in the {name} at 3.000 s.")), "{text}");
+        assert!(text.contains(&format!("write came the {name} at 3.000 s")), "{text}");
         assert!(steps.iter().any(|step| step.starts_with(name)), "{steps:?}");
 
         let stored = TraceStep {
@@ -169,23 +169,41 @@ fn fault_after_the_last_copy_was_dropped_is_not_named() {
 
     let (summary, _) = report(&events, &results, PlatformKind::Proxy);
     let (text, steps) = example(&summary);
-    assert!(text.contains("after the pause of n3") && !text.contains("kill"), "{text}");
-    assert!(!steps.concat().contains("kill"), "{steps:?}");
+    assert!(!text.contains("pause") && !text.contains("kill"), "{text}");
+    assert!(steps.concat().contains("pause") && !steps.concat().contains("kill"), "{steps:?}");
 }
 
 #[test]
-fn fault_after_a_concurrent_write_replaced_the_item_is_not_named() {
+fn story_names_every_fault_that_the_write_ran_through() {
     let mut script = Script::default();
-    script.load(|_, _| false);
-    for ms in (1_000..20_000).step_by(1_000) {
-        let [cart, lost, kept] = ["c", "lost", "kept"].map(|name| format!("{name}{ms}"));
-        script.add(ms, "n1", &cart, &lost);
-        script.add(ms + 5, "n2", &cart, &kept);
-        script.read(30_000, &cart, &[&kept], Event::with_final);
-    }
-    script.fault([25_000, 26_000], POWER, r#"["n2"]"#);
-    for story in script.check().diagnosis.stories {
-        assert!(story.text.contains("concurrently") && !story.text.contains("power"), "{story:?}");
+    script.fault([900, 992], KILL, r#""n2""#);
+    script.fault([993, 995], ["pause", "resume"], r#""n3""#);
+    script.fault([996, 998], PARTITION, ISOLATE_N1);
+    script.add(1_000, "n1", "c", "milk");
+    script.read(9_000, "c", &[], Event::with_final);
+    let summary = script.check();
+    let expected = "overlapped the kill of n2 at 0.900 s, the pause of n3 at 0.993 s and the \
+                    partition n1 | n2 n3 at 0.996 s.";
+    assert!(example(&summary).0.contains(expected), "{summary:?}");
+}
+
+#[test]
+fn partition_is_named_by_its_sides_only_if_it_has_two() {
+    for (value, name, minority) in [
+        (r#"["isolated", {"db-2": ["a", "b"], "a": ["db-2"], "b": ["db-2"]}]"#, "db-2 | a b", 1),
+        (
+            r#"["", {"a": ["c","d"], "b": ["c","d"], "c": ["a","b"], "d": ["a","b"]}]"#,
+            "a b | c d",
+            0,
+        ),
+        (r#"["isolated", {"a": ["c"], "b": ["d"], "c": ["a"], "d": ["b"]}]"#, "the network", 0),
+        (r#"["isolated", {"n1": ["n2", "n3"]}]"#, "the network", 0),
+        (r#"["bridge", {"n1": ["n2"], "n2": ["n1"]}]"#, "the bridge", 0),
+    ] {
+        let value: Value = serde_json::from_str(value).expect("JSON");
+        let history = History::new([Event::nemesis(PARTITION[0], value)], &[]);
+        let fault = &history.faults.all()[0];
+        assert!(fault.to_string().contains(name) && fault.nodes.len() == minority, "{fault}");
     }
 }
 
@@ -203,22 +221,20 @@ fn serving_node_replaces_the_first_choice() {
 }
 
 #[test]
-fn a_concurrent_write_is_named_only_if_it_took_the_place_of_the_lost_one() {
-    let is_named = |first_read: &[&str], is_killed| {
+fn concurrent_write_is_named_instead_of_later_faults_unless_a_read_shows_both() {
+    for (first_read, is_rival) in [(&["eggs"][..], true), (&[], true), (&["eggs", "milk"], false)] {
         let mut script = Script::default();
         script.add(1_000, "n1", "c", "milk");
         script.add(1_005, "n2", "c", "eggs");
-        if is_killed {
-            script.fault([1_100, 1_200], KILL, r#""n1""#);
-        }
+        script.fault([1_100, 1_200], PARTITION, ISOLATE_N1);
         script.read(1_500, "c", first_read, |event| event);
         script.read(9_000, "c", &["eggs"], Event::with_final);
-        example(&script.check()).0.contains("concurrently added \"eggs\"")
-    };
-    assert!(is_named(&["eggs"], false));
-    assert!(!is_named(&["eggs", "milk"], false), "a read had both");
-    assert!(!is_named(&[], false), "both were missing at first");
-    assert!(!is_named(&["eggs"], true), "the kill explains it as well");
+        let summary = script.check();
+        let (text, steps) = example(&summary);
+        assert_eq!(text.contains("concurrently added \"eggs\""), is_rival, "{text}");
+        assert_eq!(text.contains("partition"), !is_rival, "{text}");
+        assert!(steps.concat().contains("partition"), "{steps:?}");
+    }
 }
 
 #[test]
@@ -242,8 +258,7 @@ fn a_pattern_is_reported_only_if_it_sets_the_losses_apart() {
     assert_eq!(
         pattern(|ms, node| node == "n1" && (7_000..19_000).contains(&ms)),
         "all 40 lost additions were acknowledged with n1 as the first choice during the \
-         partition that isolated n1, \
-         against none of those that survived."
+         partition n1 | n2 n3, against none of those that survived."
     );
     assert!(pattern(|ms, _| ms < 6_000).contains("before the power loss on n2 at 6.000 s"));
     // Most of these fall into the partition, but so do most survivors.
@@ -262,7 +277,7 @@ fn diverged_replicas_get_a_timeline() {
     let summary = script.check();
     let (text, steps) = example(&summary);
     let expected = "is on n1, but not on n2. It was acknowledged (first choice n1) at \
-                    1.000 s during the kill of n2.";
+                    1.000 s. The write overlapped the kill of n2 at 0.900 s.";
     assert!(text.ends_with(expected), "{text}");
     let expected = [
         "kill of n2, until 1.100 s",

@@ -286,8 +286,8 @@ fn a_loss_is_explained_with_names_and_recorded_facts() {
         report(&events, results, PlatformKind::Proxy).0.diagnosis.stories.remove(0)
     };
     let from_history = "client 3's \"batteries\" in <c> was acknowledged at 2.000 s and never \
-        removed, but no final read has it. Reads always missed it from 5.000 s on. \
-        Client 4 concurrently added \"milk\", and no read shows both writes.";
+        removed, but no final read has it. Client 4 concurrently added \"milk\", and no later \
+        read shows both writes. Reads always missed it from 5.000 s on.";
     assert_eq!(story(&results).text, from_history);
 
     let dropped = TraceStep {
@@ -560,6 +560,17 @@ fn a_failed_condition_counts_as_available() {
     let (summary, _) = report(&events, &results, PlatformKind::Proxy);
     let expected = "writable 100% of the time at any latency, longest gap 2.0 ms".to_owned();
     assert!(summary.facts.contains(&("availability", expected)), "{:?}", summary.facts);
+}
+
+#[test]
+fn failed_cas_is_an_outage_only_in_a_history_that_marks_failed_conditions() {
+    let cas = cas_register::Request::Cas { old: Some(1), new: Some(2) };
+    for (error, has_figure) in [("precondition-failed", false), (CONDITION_FAILED, true)] {
+        let failed = |error| cas.to_event(EventType::Fail, 0, 7).with_error(error).at(1, 2_000_000);
+        let invoked = cas.to_event(EventType::Invoke, 0, 7).at(0, 0);
+        let history = History::new([invoked.clone(), failed("down"), invoked, failed(error)], &[]);
+        assert_eq!(summary::availability(&history).is_some(), has_figure, "{error}");
+    }
 }
 
 #[test]

@@ -43,6 +43,8 @@ pub(crate) enum Proof {
     Returned,
     /// The read whose invocation has this index.
     Read(u64),
+    /// The read that lacks it, by the index of either of its events.
+    MissedBy(u64),
     /// The checker names none.
     Unknown,
 }
@@ -51,13 +53,16 @@ pub(crate) enum Proof {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Anomaly {
+    #[serde(skip)]
     pub(crate) class: &'static str,
     #[serde(skip)]
     pub(crate) anchor: Anchor,
     #[serde(skip)]
     pub(super) key: String,
     #[serde(rename = "key")]
-    pub(crate) key_name: String,
+    pub(super) key_name: String,
+    /// Its class and its key, if it has one: `lost in cart-1`.
+    pub(crate) title: String,
     pub(crate) text: String,
     /// Whether it is about an item, which reads return or lack.
     is_of_item: bool,
@@ -113,7 +118,7 @@ impl<'a> Locator<'a> {
         let mut by_read: HashMap<_, Vec<_>> = HashMap::new();
         for (number, finding) in findings.iter().enumerate() {
             by_anchor.entry(&finding.anchor).or_default().push(number);
-            if let Proof::Read(index) = finding.proof {
+            if let Proof::Read(index) | Proof::MissedBy(index) = finding.proof {
                 by_read.entry(index).or_default().push(number);
             }
         }
@@ -133,7 +138,8 @@ impl<'a> Locator<'a> {
         for number in anchors.iter().flat_map(|anchor| self.by_anchor.get(anchor)).flatten() {
             self.places[*number].subject = Some(Mark::of(entry));
         }
-        for number in self.by_read.get(&entry.invocation.index).into_iter().flatten() {
+        let events = entry.completion.iter().chain([&entry.invocation]);
+        for number in events.flat_map(|event| self.by_read.get(&event.index)).flatten() {
             self.places[*number].proof = Some(Mark::of(entry));
         }
 
@@ -204,6 +210,7 @@ impl Place {
             Proof::Missing => format!("missing since {read}"),
             Proof::Back => format!("back since {read}"),
             Proof::Returned => format!("returned by {read}"),
+            Proof::MissedBy(_) => format!("missed by {read}"),
             Proof::Read(_) | Proof::Unknown => format!("shown by {read}"),
         }));
         if !finding.remark.is_empty() {
@@ -211,12 +218,19 @@ impl Place {
         }
 
         let marks: Vec<_> = self.subject.into_iter().chain(self.proof).collect();
+        let key_name = key_name(&marks.last()?.key);
+        let class = finding.class;
         Some(Anomaly {
-            class: finding.class,
+            class,
+            title: if key_name.is_empty() {
+                class.into()
+            } else {
+                format!("{class} in {key_name}")
+            },
             anchor: finding.anchor.clone(),
             is_of_item: matches!(finding.anchor, Anchor::Item(_)),
             key: marks.last()?.key.clone(),
-            key_name: key_name(&marks.last()?.key),
+            key_name,
             text: clauses.join("; "),
             from: marks.iter().map(|mark| mark.span[0]).min()?,
             to: marks.iter().map(|mark| mark.span[1]).max()?,

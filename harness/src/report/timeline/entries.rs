@@ -14,9 +14,6 @@ use crate::{
     words::counted,
 };
 
-/// The name of the key of a history that has none.
-const NO_KEY: &str = "(no key)";
-
 /// What the operations of a history act on. The events alone do not say: `["a", null]` may begin a
 /// read of a cart or of a register.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +38,7 @@ pub(super) struct Entry {
 /// What an operation did. Items are named by their add_ids, and elements of sets by their JSON.
 #[derive(Default)]
 pub(super) struct Content {
+    /// Empty if the history has no keys.
     pub(super) key: String,
     /// The request and its result in a few words: `add 1 × milk`, `cas 1→2`.
     pub(super) label: String,
@@ -149,7 +147,7 @@ impl Entry {
 
 impl Content {
     fn labelled(label: String) -> Self {
-        Self { key: NO_KEY.to_owned(), label, ..Self::default() }
+        Self { label, ..Self::default() }
     }
 
     fn of_cart(event: &Event) -> Option<Self> {

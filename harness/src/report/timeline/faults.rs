@@ -54,8 +54,11 @@ impl Fault {
     }
 
     /// Returns the faults that the nemesis recorded. A name in their values is a node if it looks
-    /// like one of ours, or is among the nodes that clients have `contacted`.
+    /// like one of ours, if clients have `contacted` it, or if a partition cuts it off.
     pub(super) fn of_history(faults: &Faults, contacted: &BTreeSet<String>) -> Vec<Self> {
+        let mut known = contacted.clone();
+        known.extend(faults.all().iter().flat_map(|it| it.cut_links()).flatten().map(excerpt));
+
         let mut all = Vec::new();
         for recorded in faults.all() {
             let mut fault = Self {
@@ -67,7 +70,7 @@ impl Fault {
                 links: BTreeSet::new(),
                 is_cut: !matches!(recorded.kind.as_str(), "slowdown" | "packet loss"),
             };
-            fault.collect(recorded.value(), contacted);
+            fault.collect(recorded.value(), &known);
             if let Some(style) = ["kill", "pause"].into_iter().find(|it| *it == recorded.kind) {
                 fault.links.clear();
                 fault.style = style;
@@ -87,29 +90,29 @@ impl Fault {
 
     /// Adds the nodes and links of a value. As in Jepsen, a map from a name to a collection of
     /// names has a receiver and the senders that it does not hear.
-    fn collect(&mut self, value: &Value, contacted: &BTreeSet<String>) {
-        if let Some(node) = known_node(value, contacted) {
+    fn collect(&mut self, value: &Value, known: &BTreeSet<String>) {
+        if let Some(node) = known_node(value, known) {
             self.nodes.insert(node);
         } else if let Value::Map(entries) = value {
             for (key, value) in entries {
-                if let Some(receiver) = known_node(key, contacted) {
+                if let Some(receiver) = known_node(key, known) {
                     let senders = value.elements().into_iter().flatten();
-                    let senders = senders.filter_map(|sender| known_node(sender, contacted));
+                    let senders = senders.filter_map(|sender| known_node(sender, known));
                     self.links.extend(senders.map(|sender| [sender, receiver.clone()]));
                 }
-                self.collect(key, contacted);
-                self.collect(value, contacted);
+                self.collect(key, known);
+                self.collect(value, known);
             }
         } else {
-            value.elements().into_iter().flatten().for_each(|it| self.collect(it, contacted));
+            value.elements().into_iter().flatten().for_each(|it| self.collect(it, known));
         }
     }
 }
 
-/// Returns the name in a value, if it is like those of our nodes, or among the `contacted` ones.
-fn known_node(value: &Value, contacted: &BTreeSet<String>) -> Option<String> {
+/// Returns the name in a value, if it is like those of our nodes, or among the `known` ones.
+fn known_node(value: &Value, known: &BTreeSet<String>) -> Option<String> {
     let name = excerpt(value.name()?);
-    (contacted.contains(&name) || name.parse::<NodeNumber>().is_ok()).then_some(name)
+    (known.contains(&name) || name.parse::<NodeNumber>().is_ok()).then_some(name)
 }
 
 /// Returns the faults that fit into a page, in the order of their beginnings.
