@@ -56,13 +56,11 @@ pub(super) fn create_if_absent(
     Ok(true)
 }
 
-/// Makes durable what the last run may have failed to fsync (rule R3): first the engine's own
-/// files, by `rewrite_files`, and then the ledger and the directory. The engine must not be open
-/// yet, because its recovery writes. Its file `lock` is locked meanwhile.
-pub(super) fn rewrite(
+/// Runs `change` while the engine's file `lock` is locked, so that nobody has the store open.
+pub(super) fn locked(
     dir: &Anchor,
     lock: &str,
-    rewrite_files: impl FnOnce() -> io::Result<()>,
+    change: impl FnOnce() -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
     let Anchor { name, path, .. } = dir;
     let unsynced = EngineError::unsynced(name);
@@ -72,11 +70,20 @@ pub(super) fn rewrite(
         Err(TryLockError::WouldBlock) => return Err(EngineError::InUse { path: name.clone() }),
         Err(TryLockError::Error(error)) => return Err(unsynced(error)),
     }
+    change().and(lock.unlock().map_err(unsynced))
+}
 
+/// Makes durable what the last run may have failed to fsync (rule R3): first the engine's own
+/// files, by `rewrite_files`, and then the ledger and the directory. The store must be [`locked`],
+/// and the engine not open yet, because its recovery writes.
+pub(super) fn rewrite(
+    dir: &Anchor,
+    rewrite_files: impl FnOnce() -> io::Result<()>,
+) -> Result<(), EngineError> {
+    let unsynced = EngineError::unsynced(&dir.name);
     rewrite_files().map_err(&unsynced)?;
-    Ledger::rewrite(path).map_err(&unsynced)?;
-    durable::sync_dir(path).map_err(&unsynced)?;
-    lock.unlock().map_err(unsynced)
+    Ledger::rewrite(&dir.path).map_err(&unsynced)?;
+    durable::sync_dir(&dir.path).map_err(unsynced)
 }
 
 /// Opens a store, and turns the engine's panics into errors.

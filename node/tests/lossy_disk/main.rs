@@ -3,9 +3,9 @@
 //! The store runs on a [lossy disk](disk), which loses unsynced data. Two shards write through
 //! overlays and the committer until the power fails at a random moment. The recovered store must
 //! hold a prefix of each shard's steps that includes all acknowledged ones. [`compactor`] cuts the
-//! power during compactions, [`os_errors`] fails single file operations, and [`failed_fsyncs`]
-//! restarts a store after one. The tests need root and /dev/fuse; without them they print a notice
-//! and pass.
+//! power during compactions, [`os_errors`] fails single file operations, [`failed_fsyncs`] restarts
+//! a store after one, and [`journal`] disturbs fjall's recovery. The tests need root and /dev/fuse;
+//! without them they print a notice and pass.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
@@ -15,6 +15,7 @@ mod compactor;
 mod disk;
 mod failed_fsyncs;
 mod image;
+mod journal;
 mod os_errors;
 mod random;
 mod shards;

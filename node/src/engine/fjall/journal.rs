@@ -6,10 +6,10 @@
 //! reports no offsets, so this module parses the journal: each batch has a start marker, items, and
 //! an end marker with their checksum.
 //!
-//! **Internals:** this module knows the journal's file names and batch format. It truncates a torn
-//! last commit, so that a power loss does not cost the whole store. It refuses a journal with
-//! corruption in the middle before fjall would truncate it, and removes corrupt batches from a
-//! salvage copy. It also finds the batches to rewrite after a failed fsync.
+//! **Internals:** this module knows the journal's file names and batch format. Before fjall opens a
+//! store, it refuses a corrupt journal, and truncates any other to its valid batches, so that fjall
+//! has [no reason to](super::recovery). It also finds the batches to rewrite after a failed fsync,
+//! and removes corrupt batches from a salvage copy.
 
 use std::{
     fs::{self, File},
@@ -54,16 +54,34 @@ struct Parsed {
     has_heads: bool,
 }
 
-/// The valid batches of a journal that the ledger does not show to be durable.
-pub(super) struct Tail {
+/// The unbroken run of valid batches with which a journal begins.
+pub(super) struct Prefix {
     journal: PathBuf,
-    bytes: Range<u64>,
+    /// The end of the batches that the ledger shows to be durable.
+    recorded_end: u64,
+    end: u64,
+    /// Whether anything but zeros follows.
+    is_torn: bool,
 }
 
-impl Tail {
-    /// Writes the batches again, and fsyncs the journal.
-    pub(super) fn rewrite(self) -> io::Result<()> {
-        rewrite::part(&self.journal, self.bytes)
+impl Prefix {
+    /// Writes the batches again that may not be durable, and fsyncs the journal.
+    pub(super) fn rewrite(&self) -> io::Result<()> {
+        rewrite::part(&self.journal, self.recorded_end..self.end)
+    }
+
+    /// Removes the rest of the journal: unused space, or a torn batch and all that follows it.
+    pub(super) fn truncate(&self) -> io::Result<()> {
+        if self.is_torn {
+            let journal = self.journal.file_name().unwrap_or_default().display();
+            tracing::warn!(%journal, at = self.end, "truncating the journal at a torn batch");
+        }
+        let file = File::options().write(true).open(&self.journal)?;
+        if file.metadata()?.len() > self.end {
+            file.set_len(self.end)?;
+            file.sync_all()?;
+        }
+        Ok(())
     }
 }
 
@@ -90,32 +108,40 @@ pub(super) fn journal_id(path: &Path) -> Option<u64> {
     path.file_name()?.to_str()?.strip_suffix(".jnl")?.parse().ok()
 }
 
-/// Refuses a store in which a durable batch follows corrupt bytes. It runs before fjall opens the
-/// store, so that the batches after the corruption are kept for a salvage. Returns the tail of each
-/// journal.
-pub(super) fn verify(store: &Anchor) -> Result<Vec<Tail>, EngineError> {
-    let recorded = Ledger::recorded_in(&store.path)?;
+/// Returns the valid prefix of each journal. Refuses a store whose invalid bytes cannot be a torn
+/// write, so that the batches after the corruption are kept for a salvage. The store must be locked
+/// until the prefixes have been used.
+pub(super) fn verify(store: &Anchor) -> Result<Vec<Prefix>, EngineError> {
     // A store without a readable ledger is refused in any case.
-    let durable = recorded.unwrap_or(u64::MAX);
-    let mut tails = Vec::new();
+    let recorded = Ledger::recorded_in(&store.path)?.unwrap_or(u64::MAX);
+    let mut prefixes = Vec::new();
     for journal in journals(&store.path)? {
         let bytes = read_used_part(&journal)?;
         let mut end = 0;
         let mut recorded_end = 0;
-        for batch in valid_batches(&bytes) {
-            if batch.bytes.start > end && batch.number <= durable {
-                let name = journal.file_name().unwrap_or_default().display();
-                let reason = format!("the journal {name} is corrupt at byte {end}");
-                return Err(EngineError::CannotOpen { path: store.name.clone(), reason });
-            }
+        let mut lacks_recorded = false;
+        for batch in batches(&bytes).take_while(|batch| batch.is_valid) {
             end = batch.bytes.end;
-            if recorded.is_some_and(|recorded| batch.number <= recorded) {
-                recorded_end = end;
+            lacks_recorded = batch.number < recorded;
+            if batch.number <= recorded {
+                recorded_end = end as u64;
             }
         }
-        tails.push(Tail { journal, bytes: recorded_end as u64..end as u64 });
+
+        // An invalid batch that is known to have been fsynced is corrupt, not torn.
+        let rest = &bytes[end..];
+        let parsed: Vec<Parsed> = batches(rest).collect();
+        let was_synced = lacks_recorded || parsed.iter().rev().skip(1).any(|batch| batch.has_heads);
+        let precedes_recorded = valid_batches(rest).any(|batch| batch.number <= recorded);
+        if (was_synced && !parsed.is_empty()) || precedes_recorded {
+            let name = journal.file_name().unwrap_or_default().display();
+            let reason = format!("the journal {name} is corrupt at byte {end}");
+            return Err(EngineError::CannotOpen { path: store.name.clone(), reason });
+        }
+        let is_torn = !rewrite::is_zero(rest);
+        prefixes.push(Prefix { journal, recorded_end, end: end as u64, is_torn });
     }
-    Ok(tails)
+    Ok(prefixes)
 }
 
 /// Reads a journal without the hole at its end, which is the part that fjall has not written yet.
@@ -144,26 +170,6 @@ fn read_used_part(journal: &Path) -> io::Result<Vec<u8>> {
             return Ok(bytes);
         }
     }
-}
-
-/// Truncates the newest journal before a batch that a power loss may have torn, and returns whether
-/// it did. An invalid batch that is known to have been fsynced is corrupt, not torn, and is kept.
-pub(super) fn truncate_torn_batch(store: &Path) -> io::Result<bool> {
-    let Some(journal) = journals(store)?.pop() else { return Ok(false) };
-    let all: Vec<Parsed> = batches(&fs::read(&journal)?).collect();
-    let (valid, rest) = all.split_at(all.iter().take_while(|batch| batch.is_valid).count());
-    let (Some(torn), Some(recorded)) = (rest.first(), Ledger::recorded_in(store)?) else {
-        return Ok(false);
-    };
-    let is_recorded = valid.last().is_some_and(|before| before.number < recorded);
-    if is_recorded || rest.iter().rev().skip(1).any(|batch| batch.has_heads) {
-        return Ok(false);
-    }
-    let at = torn.bytes.start;
-    tracing::warn!(journal = %journal.display(), at, "truncating the journal at a torn batch");
-    let file = File::options().write(true).open(journal)?;
-    file.set_len(at as u64)?;
-    file.sync_all().map(|()| true)
 }
 
 /// Rewrites the journals in a *copy* of a store, keeping only valid batches. Returns whether a

@@ -13,7 +13,7 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
-use rustix::fs::{SeekFrom, seek};
+use rustix::fs::{SeekFrom, seek, statfs};
 
 use super::journal::journals;
 use crate::system::rewrite::is_zero;
@@ -22,6 +22,15 @@ use crate::system::rewrite::is_zero;
 const FILL_BYTES: usize = 256 << 10;
 /// The size from which a commit earns no fill, because its metadata costs less than its zeros.
 const LARGE_BYTES: usize = 64 << 10;
+
+/// Returns whether the store's file system is known to overwrite in place. One that copies on write
+/// allocates for every commit anyway, and ZFS may sync its whole pool to find a hole.
+pub(super) fn is_useful(store: &Path) -> io::Result<bool> {
+    const EXT4_SUPER_MAGIC: u32 = 0xef53;
+    const XFS_SUPER_MAGIC: u32 = 0x5846_5342;
+    let kind = statfs(store)?.f_type as u32;
+    Ok(cfg!(target_os = "linux") && [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&kind))
+}
 
 /// Keeps the filled part of the journal ahead of the commits.
 #[derive(Debug, Default)]

@@ -54,7 +54,9 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<(Anchor, sled::Db),
     if options.rewrites && !is_new {
         // sled reuses the segments of its log, so its last writes may be anywhere.
         tracing::info!("rewriting sled's log, because the last run did not shut down cleanly");
-        dir::rewrite(&anchor, LOG_FILE, || rewrite::whole(&store.join(LOG_FILE)))?;
+        dir::locked(&anchor, LOG_FILE, || {
+            dir::rewrite(&anchor, || rewrite::whole(&store.join(LOG_FILE)))
+        })?;
     }
     read_segment_headers(store)?;
     remove_snapshots(store, |name| name.ends_with(UNFINISHED_SUFFIX))?;
