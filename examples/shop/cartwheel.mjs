@@ -55,9 +55,9 @@ export function newId(unixMs = Date.now()) {
 export class Client {
   constructor(nodes, { token, caFile, timeoutMs = 3000, deadlineMs = 10_000 } = {}) {
     this.nodes = [...nodes];
-    // Errors name the node.
-    if (this.nodes.some(node => node.includes("@"))) {
-      throw new TypeError("a node's URL must have no credentials; pass the token separately");
+    // This error does not quote the URL, which may have credentials. Others name the node.
+    if (this.nodes.length === 0 || !this.nodes.every(isBaseUrl)) {
+      throw new TypeError("the nodes must be a list of URLs of the form http[s]://HOST[:PORT]");
     }
     token = String(token ?? "").trim();
     if (/[^ -~]/.test(token)) throw new TypeError("the token must be one line of printable ASCII");
@@ -102,9 +102,7 @@ export class Client {
 
   /** Makes one attempt. */
   async send(node, method, path, data, headers) {
-    const [transport, event] = node.startsWith("https:")
-      ? [https, "secureConnect"]
-      : [http, "connect"];
+    const [transport, event] = /^https:/i.test(node) ? [https, "secureConnect"] : [http, "connect"];
     const signal = AbortSignal.timeout(this.timeoutMs);
     const options = { method, path, headers, signal, ca: this.ca, agent: false };
     let connected = false;
@@ -207,6 +205,11 @@ export class Cart {
     this.session = response.headers["cartwheel-session"];
     return response.body;
   }
+}
+
+function isBaseUrl(node) {
+  const url = URL.parse(node);
+  return url && url.port !== "0" && /^https?:\/\/[^\s/?#@]+\/?$/i.test(node);
 }
 
 function isIdempotent(method, path, body, headers) {

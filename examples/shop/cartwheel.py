@@ -11,6 +11,7 @@ cartwheel.mjs is the same client in JavaScript.
 import hashlib
 import http.client
 import json
+import re
 import secrets
 import ssl
 import time
@@ -69,9 +70,9 @@ class Client:
 
     def __init__(self, nodes, token=None, ca_file=None, timeout=3, deadline=10):
         self.nodes = list(nodes)
-        # Errors name the node.
-        if any("@" in node for node in self.nodes):
-            raise ValueError("a node's URL must have no credentials; pass the token separately")
+        # This error does not quote the URL, which may have credentials. Others name the node.
+        if not self.nodes or not all(map(_is_base_url, self.nodes)):
+            raise ValueError("the nodes must be a list of URLs of the form http[s]://HOST[:PORT]")
         token = (token or "").strip()
         self.headers = {"Authorization": f"Bearer {token}"} if token else {}
         _check_headers(self.headers)
@@ -213,6 +214,14 @@ class Cart:
         body, headers = self.client.request(method, path, body, headers)
         self.session = headers["Cartwheel-Session"]
         return body
+
+
+def _is_base_url(node):
+    try:
+        url = urlsplit(node)
+        return re.fullmatch(r"(?i)https?://[^\s/?#@]+/?", node) and url.hostname and url.port != 0
+    except ValueError:
+        return False
 
 
 def _check_headers(headers):

@@ -137,6 +137,14 @@ test("misplaced or malformed token is refused and not quoted", async () => {
   await assert.rejects(new Cart(client, "ann", `${secret}\n`).read(), isSafe);
 });
 
+test("node's URL is checked when the client is created", () => {
+  const urls = ["n1:80", "ftp://n1", "http://:80", "http://n1:x", "http://n1:65536", "http://n1/v"];
+  for (const invalid of [[], nodes[0], ...urls.map(url => [...nodes, url])]) {
+    assert.throws(() => new Client(invalid), /list of URLs/);
+  }
+  assert.equal(new Client(["http://n1", "https://[::1]:80/"]).nodes.length, 2);
+});
+
 test("failover from a dead and a silent node", async () => {
   const server = createServer().listen(0, "127.0.0.1").unref();
   await once(server, "listening");
