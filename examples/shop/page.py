@@ -38,10 +38,12 @@ NOTICES = {
     "ordered": "You had already placed the order below, so we placed no other. Check your cart.",
     "removed": "That item has since been removed or changed. Add it again if you want another.",
     "gone": "That item had already left your cart, so we changed nothing.",
+    "too_late": "That item may already be ordered, so we changed nothing.",
     "concurrent": "That item was also changed on another page. Please check its quantity.",
-    "full": "Your cart is full.",
-    "degraded": "Your cart may be incomplete: some of our servers are unreachable. "
-    "You can keep shopping, and missing items will return.",
+    # The cart has too many additions, or too many removals that are not yet reaped.
+    "full": "Your cart cannot take more right now. If removing items does not help, try later.",
+    "degraded": "Your cart may be incomplete, and its items and quantities out of date: some of "
+    "our servers are unreachable. You can keep shopping, and missing items will return.",
     "unreadable": "We cannot show your cart right now. Please reload the page in a moment.",
 }
 STYLE = Path(__file__).with_name("page.css").read_text()
@@ -57,6 +59,7 @@ class View:
     """What the page shows of a visitor's carts."""
 
     contents: dict | None = None  # A read of the cart, or None if that failed.
+    notes: dict | None = None  # A read of the account's notes, if there is one.
     pending: list = field(default_factory=list)  # The lines of guest carts that await their merge.
     unconfirmed: list = field(default_factory=list)  # The lines that may have been ordered.
     order: dict | None = None  # The latest order that is known.
@@ -92,13 +95,17 @@ def render(visitor, view, query):
     if view.unconfirmed:
         messages.append(read_only(view.unconfirmed, "Awaiting confirmation", """These items may
             already be ordered. If not, they return to your cart. Please reload in a moment."""))
-    if view.pending:
+    if view.pending and not visitor.user:
+        hint = "These items are saved, and join your cart when you log in."
+        messages.append(read_only(view.pending, "From another tab", hint))
+    elif view.pending:
         messages.append(read_only(view.pending, "From before you logged in", """These items are
             saved in your account. You can change and order them once we have moved them into your
             cart."""))
     if order and not is_new:
         summary = "<summary>Your last order</summary>"
-        messages.append(f'<details class="hint">{summary}Order {receipt(order)}</details>')
+        state = "open" if query.get("notice") == "too_late" else ""
+        messages.append(f'<details class="hint" {state}>{summary}Order {receipt(order)}</details>')
     products = "".join(product(form, sku) for sku in CATALOGUE)
     return document(account, f"""<section class="products">{products}</section>
       <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>""")
@@ -147,15 +154,16 @@ def product(form, sku):
 
 def cart(form, view, user):
     lines = view.contents["items"]
-    rows = f"<ul>{''.join(row(form, line) for line in lines)}</ul>"
+    rows = f"""<ul>{''.join(row(form, line) for line in lines)}</ul>
+      <p id="unsaved" role="alert" hidden>You have changed a quantity. Please press Update beside
+      it to save it.</p>"""
     if any(line["sku"] not in CATALOGUE for line in lines):
         return f'{rows}<p class="hint">To check out, remove what is no longer available.</p>'
     if view.can_order:
         fields = {"shown": " ".join(add_ids(view.contents)), "last_order": number(view.order)}
         fields.update({f"cents_{line['sku']}": CATALOGUE[line["sku"]].cents for line in lines})
         button = '<button id="checkout" class="primary">Check out</button>'
-        checkout = form("/checkout", button, **fields) + """<p id="unsaved" role="alert" hidden>
-          You have changed a quantity. Please press Update before you check out.</p>"""
+        checkout = form("/checkout", button, **fields)
     elif user:
         checkout = '<p class="hint">Checkout will be back shortly.</p>'
     else:

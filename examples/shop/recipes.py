@@ -72,14 +72,20 @@ def finish_last_order(cart, hint=None):
     if hint is None:
         hint = number(noted_order(notes))
     last = get(cart.client, claim_key(cart, hint)) if hint else None
-    while found := get(cart.client, claim_key(cart, number(last) + 1)):
-        last = found
+    last = max(orders_after(cart, number(last)), key=number, default=last)
     if last:
         finish(cart, last)
     # Each of these checkouts is finished, or has placed no order.
     for note in of_kind(notes, "checkout"):
         notes_cart(cart).change(remove=note["add_ids"])
     return last
+
+
+def orders_after(cart, position):
+    """Yields the cart's orders whose numbers are above `position`."""
+    while order := get(cart.client, claim_key(cart, position + 1)):
+        yield order
+        position += 1
 
 
 def finish(cart, order):
@@ -91,6 +97,7 @@ def finish(cart, order):
         items = [{field: line.get(field) for field in fields} for line in order["items"]]
         note = {"kind": "order", "number": order["number"], "items": items}
         note["total_cents"] = order.get("total_cents")
+        note["newest_id"] = max(newest_ordered_id(notes), *add_ids(order))
         if len(to_json(note).encode()) > MAX_NOTE_BYTES:
             note["items"] = []
         checkouts = [each for each in of_kind(notes, "checkout") if number(each) <= number(order)]
@@ -105,6 +112,17 @@ def noted_order(notes):
 def unconfirmed_ids(notes):
     """Returns the ids of the additions that an unfinished checkout may have ordered."""
     return {add_id for note in of_kind(notes, "checkout") for add_id in note["ids"]}
+
+
+def possibly_ordered(notes, ids):
+    """Returns those of `ids` that an order may have, or that one of its settings has replaced."""
+    newest = newest_ordered_id(notes)
+    return {add_id for add_id in ids if add_id <= newest} | (ids & unconfirmed_ids(notes))
+
+
+def newest_ordered_id(notes):
+    """Returns the greatest id in any noted order, or "". Ids sort by their timestamps."""
+    return (noted_order(notes) or {}).get("newest_id", "")
 
 
 def bind(guest, account):

@@ -49,6 +49,14 @@ def verify(purpose, signed):
     return text if hmac.compare_digest(sign(purpose, text).encode(), signed.encode()) else None
 
 
+def encode(value):
+    return urlsafe_b64encode(to_json(value).encode()).decode()
+
+
+def decode(text):
+    return json.loads(urlsafe_b64decode(text))
+
+
 def in_background(recipe, cart, pauses):
     """Starts and returns a thread that runs `recipe(cart)` after each pause, until it succeeds.
 
@@ -70,46 +78,94 @@ def in_background(recipe, cart, pauses):
 
 
 class Visitor:
-    """One browser: its user and its cart."""
+    """One browser: its user and its cart.
 
-    def __init__(self, client, cookies):
+    Each login and each guest cart is an *identity*, whose cookie has a name of its own. Requests
+    that overlap can thus create several identities, but a late response cannot replace one.
+    """
+
+    def __init__(self, client, cookies, form_csrf=None):
+        def rank(each):
+            # A login comes first, then a guest cart that is in use, then the cart of the form.
+            return not each["user"], "is_unused" in each, each["csrf"] != form_csrf, each["csrf"]
+
         self.client = client
-        state = json.loads(urlsafe_b64decode(cookies["visitor"])) if "visitor" in cookies else {}
-        self.user = state.get("user")
-        self.csrf = state.get("csrf") or secrets.token_hex(16)
-        name = state.get("cart") or f"guest-{secrets.token_hex(16)}"
-        self.cart = Cart(client, name, cookies.get("session"), state.get("sent"))
+        self.identities = {
+            name: decode(text) for name, text in cookies.items() if name.startswith("visitor")
+        }
+        self.switch_to(min(self.identities.values(), key=rank, default=None) or self.new_guest())
+        self.cart.session = cookies.get("session")
+        self.cart.sent = decode(cookies["sent"]) if "sent" in cookies else {}
+
+    def new_guest(self):
+        return self.new_identity(user=None, cart=f"guest-{secrets.token_hex(16)}", is_unused=True)
+
+    def new_identity(self, **fields):
+        identity = {**fields, "csrf": secrets.token_hex(16)}
+        self.identities[f"visitor-{secrets.token_hex(8)}"] = identity
+        return identity
+
+    def switch_to(self, identity):
+        self.identity = identity
+        self.user = identity["user"]
+        self.csrf = identity["csrf"]
+        self.cart = Cart(self.client, identity["cart"])
+
+    def accepts(self, csrf):
+        """Returns whether a form is this browser's, and from after its last login or logout."""
+        tokens = [each["csrf"] for each in self.identities.values() if each["user"] == self.user]
+        return any(hmac.compare_digest(csrf.encode(), token.encode()) for token in tokens)
+
+    def other_guests(self):
+        """Returns the guest carts besides `self.cart`. Another tab may be adding to any of them."""
+        others = [each for each in self.identities.values() if each is not self.identity]
+        return [Cart(self.client, each["cart"]) for each in others if not each["user"]]
+
+    def bind_guests(self, guests, account):
+        for guest in guests:
+            recipes.bind(guest, account)
+        # From here on the store knows whose the guest carts are, whatever happens to this browser.
+        self.identities = {name: each for name, each in self.identities.items() if each["user"]}
 
     def cookies(self):
-        """Returns the state to save. With the other headers it must fit in 4 KiB: see MAX_SENT."""
-        state = {"user": self.user, "csrf": self.csrf}
-        state.update(cart=self.cart.name, sent=self.cart.sent)
-        return {
-            "visitor": urlsafe_b64encode(to_json(state).encode()).decode(),
-            "session": self.cart.session,
-        }
+        """Returns the state to save. What changes must fit in 4 KiB of headers: see MAX_SENT."""
+        cookies = {name: encode(identity) for name, identity in self.identities.items()}
+        # The session of an unused cart must not replace that of another.
+        if "is_unused" not in self.identity:
+            cookies.update(session=self.cart.session, sent=encode(self.cart.sent))
+        return cookies
 
     def show(self, query):
+        if self.user:
+            # A late response can bring a guest cart. After an error, the next page retries.
+            with suppress(Error):
+                self.bind_guests(self.other_guests(), self.cart)
         return page.render(self, self.view(), query)
 
     def view(self):
         """Reads the notes, pending guests and the cart, all sloppily. Resumes unfinished work."""
         view = page.View()
         # A merge copies before it removes, so in this order of reads no item is missed.
-        notes = self.user and self.read(recipes.notes_cart(self.cart), view)
-        guests = recipes.pending_guests(self.cart, notes) if notes else []
+        notes = view.notes = self.user and self.read(recipes.notes_cart(self.cart), view)
+        guests = recipes.pending_guests(self.cart, notes) if notes else self.other_guests()
         unconfirmed = recipes.unconfirmed_ids(notes) if notes else set()
         reads = [self.read(guest, view) for guest in guests]
         view.pending = [line for read in reads if read for line in read["items"]]
         view.order = notes and recipes.noted_order(notes)
         if contents := self.read(self.cart, view):
+            if contents["items"]:
+                self.identity.pop("is_unused", None)
             # Nobody may change or order what belongs to an unfinished merge or checkout.
             own = recipes.without_copies(contents, recipes.add_ids({"items": view.pending}))
-            view.unconfirmed = recipes.select(own, unconfirmed)["items"]
-            view.contents = recipes.select(own, recipes.add_ids(own) - unconfirmed)
+            held = unconfirmed
+            if notes and contents["degraded"]:
+                # The session or a fallback can still have what a finished checkout has removed.
+                held = recipes.possibly_ordered(notes, recipes.add_ids(own))
+            view.unconfirmed = recipes.select(own, held)["items"]
+            view.contents = recipes.select(own, recipes.add_ids(own) - held)
             is_whole = recipes.add_ids(contents) == recipes.add_ids(view.contents)
             view.can_order = bool(notes) and all(reads) and is_whole and not contents["degraded"]
-        if guests:
+        if notes and guests:
             in_background(recipes.merge_guests, self.cart, pauses=[0])
         if unconfirmed:
             in_background(recipes.finish_last_order, self.cart, pauses=[0])
@@ -136,7 +192,8 @@ class Visitor:
         if size not in (page.CATALOGUE[sku].sizes or [None]):
             raise ValueError(f"no such size: {size}")
         # A repeated form has the same nonce, and so the same id. See page.js.
-        add_id = derive_id(int(form["time"]), form["nonce"], self.csrf, sku, size)
+        add_id = derive_id(int(form["time"]), form["nonce"], form["csrf"], sku, size)
+        self.identity.pop("is_unused", None)
         self.cart.add(sku, 1, size and {"size": size}, add_id)
         # Repeating an addition that was removed succeeds, but does not bring it back.
         if add_id not in recipes.add_ids(self.cart.read()):
@@ -152,19 +209,35 @@ class Visitor:
         if not (quantity.is_integer() and 0 <= quantity <= page.MAX_QUANTITY):
             raise ValueError(f"a quantity is a whole number from 0 to {page.MAX_QUANTITY}")
 
-        if quantity and (before := self.current(line)):
-            # A setting would revive a line that has been removed, ordered or merged.
-            shown = line["add_ids"]
-            if not any(each["setting"] or each["add_id"] in shown for each in before["additions"]):
+        view = self.view()
+        shown = set(line["add_ids"])
+        if self.may_have_ordered(shown, view):
+            return "?notice=too_late"
+        # A setting would revive a line that has been removed or merged.
+        before = self.current(line, view)
+        if quantity and before:
+            is_there = (each["setting"] or each["add_id"] in shown for each in before["additions"])
+            if not any(is_there):
                 return "?notice=gone"
         self.cart.set_quantity(line, int(quantity))
-        if (after := self.current(line)) and after["quantity"] != quantity:
+        if (after := self.current(line, self.view())) and after["quantity"] != quantity:
             return "?notice=concurrent"
 
-    def current(self, line):
-        """Returns a line as a new page would show it, or None if that page may lack something."""
-        view = self.view()
-        if view.degraded:
+    def may_have_ordered(self, ids, view):
+        editable = recipes.add_ids(view.contents) if view.contents else set()
+        if view.notes and recipes.possibly_ordered(view.notes, ids - editable):
+            return True
+        if self.user and not (view.notes and view.notes["owners"]):
+            # No owner of the notes has answered, but those of an order may. If they do not either,
+            # the cart stays writable.
+            with suppress(Error):
+                orders = recipes.orders_after(self.cart, recipes.number(view.order))
+                return any(ids & recipes.add_ids(order) for order in orders)
+        return False
+
+    def current(self, line, view):
+        """Returns a line as a view has it, or None if its read of the cart may lack something."""
+        if not view.contents or view.contents["degraded"]:
             return None
         for each in view.contents["items"]:
             if (each["sku"], each.get("attributes")) == (line["sku"], line["attributes"]):
@@ -196,16 +269,14 @@ class Visitor:
         if self.user or not re.fullmatch("[a-z]{1,20}", form["user"]):
             raise ValueError("log out first, and use a name of 1 to 20 lowercase letters")
         account = Cart(self.client, f"user-{form['user']}")
-        # From here on the store knows whose the guest cart is, whatever happens to this browser.
         try:
-            recipes.bind(self.cart, account)
+            self.bind_guests([self.cart, *self.other_guests()], account)
         except Error as error:
             if error.code == "cart_full":
-                # This drops the old notes, so that a later login has room.
+                # If too many notes are the cause, dropping the old ones lets a later login succeed.
                 in_background(recipes.merge_guests, account, pauses=[0])
             raise
-        self.user = form["user"]
-        self.switch_to(account)
+        self.switch_to(self.new_identity(user=form["user"], cart=account.name))
         in_background(recipes.finish_last_order, account, BACKOFF)
         in_background(recipes.merge_guests, account, RECHECK)
         in_background(recipes.merge_guests, account, BACKOFF).join(MERGE_HEAD_START)
@@ -213,13 +284,8 @@ class Visitor:
     def log_out(self, _form):
         if not self.user:
             raise ValueError("log in first")
-        self.user = None
-        self.switch_to(Cart(self.client, f"guest-{secrets.token_hex(16)}"))
-
-    def switch_to(self, cart):
-        self.cart = cart
-        # This invalidates the forms of open pages, which show the previous cart.
-        self.csrf = secrets.token_hex(16)
+        self.identities = {name: each for name, each in self.identities.items() if not each["user"]}
+        self.switch_to(self.new_guest())
 
 
 # An action may return a query string for the next page.
@@ -244,11 +310,11 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         if self.path not in ACTIONS:
             return self.send_error(404)
-        visitor = Visitor(self.server.client, self.cookies())
         try:
             form = self.read_form()
-            if not hmac.compare_digest(form.get("csrf", "").encode(), visitor.csrf.encode()):
-                # Another site's form arrives without our cookies, and must not replace them.
+            visitor = Visitor(self.server.client, self.cookies(), form.get("csrf"))
+            if not visitor.accepts(form.get("csrf", "")):
+                # Another site's form arrives without our cookies, and must not get new ones.
                 return self.respond(303, {"Location": "/?notice=outdated"})
             location = "/" + (ACTIONS[self.path](visitor, form) or "")
         except (KeyError, TypeError, ValueError, OverflowError) as error:
@@ -294,12 +360,14 @@ class Handler(BaseHTTPRequestHandler):
     def send_cookies(self, visitor):
         days = LOGIN_DAYS if visitor.user else GUEST_DAYS
         received = self.cookies()
-        for name, text in visitor.cookies().items():
+        # A cookie that the visitor no longer has is deleted.
+        for name, text in (dict.fromkeys(received) | visitor.cookies()).items():
             # Resending an unchanged cookie could undo what an overlapping request has saved.
             if text != received.get(name):
                 # Behind HTTPS, add Secure.
                 options = f"Max-Age={days * 86400 if text else 0}; Path=/; HttpOnly; SameSite=Lax"
-                self.send_header("Set-Cookie", f"{name}={sign(name, text or '')}; {options}")
+                value = sign(name, text) if text else ""
+                self.send_header("Set-Cookie", f"{name}={value}; {options}")
 
 
 def main():

@@ -216,6 +216,13 @@ class Requests(Case):
                 call()
             self.assertNotIn(secret, "".join(traceback.format_exception(raised.exception)))
 
+    def test_url_of_a_node_is_checked_when_the_client_is_created(self):
+        urls = "n1:80", "ftp://n1", "http://:80", "http://n1:x", "http://n1:65536", "http://n1/v"
+        for invalid in [], NODES[0], *([*NODES, url] for url in urls):
+            with self.assertRaisesRegex(ValueError, "list of URLs"):
+                Client(invalid)
+        self.assertEqual(len(Client(["http://n1", "https://[::1]:80/"]).nodes), 2)
+
     def test_failover_from_a_dead_and_a_silent_node(self):
         with socket.socket() as dead, socket.create_server(("127.0.0.1", 0)) as silent:
             dead.bind(("127.0.0.1", 0))
@@ -524,7 +531,7 @@ class Merge(Case):
         self.assertEqual((stored(guest), stored(account)), ({}, dict.fromkeys(skus, 1)))
 
 
-class Secret(Case):
+class Process(Case):
     """The shop as a process, with a home directory of its own."""
 
     def setUp(self):
@@ -537,7 +544,7 @@ class Secret(Case):
     def start(self, **variables):
         command = [sys.executable, shop.__file__, "--port", "0", "--ca", ACCESS["ca_file"], *NODES]
         env = {**os.environ, "HOME": str(self.home), "XDG_STATE_HOME": "", "SHOP_SECRET": ""}
-        env.update(CARTWHEEL_TOKEN=ACCESS["token"], **variables)
+        env.update({"CARTWHEEL_TOKEN": ACCESS["token"], **variables})
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         with subprocess.Popen(command, env=env, text=True, **pipes) as process:
             try:
@@ -547,6 +554,19 @@ class Secret(Case):
 
     def url(self, process):
         return process.stdout.readline().split()[-1]
+
+    def test_order_over_tls_needs_a_valid_token(self):
+        with self.start(CARTWHEEL_TOKEN="invalid") as process:
+            browser = Browser(self.url(process))
+            self.assertIn("cannot show your cart", browser.html)
+            self.assertEqual(browser.submit("/add", '"milk"'), 503)
+        with self.start() as process:
+            browser.open(self.url(process))
+            browser.submit("/login", user="tls")
+            browser.submit("/add", '"tea"')
+            browser.submit("/checkout")
+        self.assertIn("Thank you for order 1", browser.html)
+        self.assertEqual(quantities(get(CLIENT, "user-tls.1")), {"tea": 1})
 
     def test_guest_keeps_her_cart_after_a_restart_but_not_with_another_secret(self):
         with self.start() as process:
@@ -612,6 +632,51 @@ class Shop(Case):
     def faulty(self, fault, is_hit=is_change):
         with patch.object(self.server, "client", through(fault, is_hit, self.account).client):
             yield
+
+    def deliver(self, other):
+        """Stores another browser's cookies in ours, as if they came with a late response."""
+        for cookie in other.cookies:
+            self.browser.cookies.set_cookie(cookie)
+
+    def test_guest_carts_that_two_tabs_have_filled_are_both_shown_and_merged(self):
+        late = Browser(self.server.url)
+        late.submit("/add", '"milk"')
+        self.add("tea")
+        self.deliver(late)
+        self.browser.open("/")
+        editable = re.findall('"Quantity of (.*?)"', self.browser.html)
+        shown = [f"1 × {name}" for name in editable] + self.pending()
+        self.assertCountEqual(shown, ["1 × Green tea", "1 × Oat milk"])
+        self.log_in()
+        self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
+
+    def test_first_addition_of_another_tab_during_the_login_is_merged(self):
+        other = Browser(self.server.url)
+        self.deliver(other)
+        self.log_in()
+        other.submit("/add", '"milk"')
+        merge_guests(self.account)
+        self.assertEqual(stored(self.account), {"milk": 1})
+
+    def test_guest_cart_that_arrives_after_the_login_is_merged(self):
+        late = Browser(self.server.url)
+        late.submit("/add", '"milk"')
+        self.log_in()
+        self.deliver(late)
+        self.browser.open("/")
+        self.await_background()
+        self.assertEqual(stored(self.account), {"milk": 1})
+
+    def test_ordered_line_stays_ordered_if_only_the_orders_owners_answer(self):
+        self.log_in()
+        self.add("tea")
+        form = self.browser.forms("/set")[0]
+        self.browser.submit("/checkout")
+        with self.faulty(refuse, lambda *request: request[1] == "GET" and not is_atomic(*request)):
+            self.server.client.deadline = 0
+            self.browser.open("/set", {**form, "quantity": 3})
+        self.assertIn("may already be ordered, so we changed nothing", self.browser.html)
+        self.assertEqual(stored(self.account), {})
 
     def test_page_makes_two_sloppy_reads_whatever_the_history(self):
         for _ in range(3):
@@ -875,8 +940,9 @@ class Shop(Case):
 
     def test_fullest_response_fits_in_the_default_header_buffer_of_nginx(self):
         def fill(visitor, _form=None):
-            # A guest cart has the longest name, but no user.
-            visitor.user = self.user
+            # A guest's cookie changes only with her first addition, when the session is short.
+            visitor.identity.pop("is_unused")
+            visitor.identities.clear()
             visitor.cart.sent = {new_id(): "0" * 8 for _ in range(MAX_SENT)}
             visitor.cart.session = "A" * MAX_SESSION_CHARACTERS
             return ""
@@ -893,7 +959,7 @@ class Shop(Case):
 
     def test_cookie_of_a_guest_outlasts_a_login_and_is_sent_only_when_it_changes(self):
         def days_left():
-            [cookie] = [each for each in self.browser.cookies if each.name == "visitor"]
+            [cookie] = [each for each in self.browser.cookies if each.name.startswith("visitor")]
             return round((cookie.expires - now_ms() / 1000) / 86_400)
 
         self.assertEqual(days_left(), 400)
@@ -902,7 +968,7 @@ class Shop(Case):
         self.browser.submit("/logout")
         self.assertEqual(days_left(), 400)
         with self.browser.opener.open(self.server.url) as response:
-            self.assertNotIn("visitor=", str(response.headers))
+            self.assertNotIn("visitor", str(response.headers))
 
     def test_cart_remembers_no_more_than_fits_in_a_cookie(self):
         for n in range(MAX_SENT + 1):

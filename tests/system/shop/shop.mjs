@@ -1,5 +1,5 @@
 // The example shop in a browser, while the owners of the shopper's cart are killed and cut off,
-// and then with double clicks.
+// and then with double clicks and outdated tabs.
 // Arguments: the browser, the port of `cartwheel dev`, the shop's directory, and optionally a
 // directory for screenshots.
 import assert from "node:assert/strict";
@@ -64,13 +64,9 @@ function button(name, tab) {
   return tab.getByRole("button", { name, exact: true });
 }
 
-function waitAfterChange(ms, tab) {
-  return tab.waitForFunction(ms => performance.now() > window.changedAt + ms, ms, { polling: 20 });
-}
-
 /** Clicks or taps a button, late enough not to be part of a double click. */
 async function click(name, tab) {
-  await waitAfterChange(510, tab);
+  await tab.waitForFunction(() => performance.now() > window.changedAt + 510, {}, { polling: 20 });
   await (isPhone(tab) ? button(name, tab).tap() : button(name, tab).click());
 }
 
@@ -82,36 +78,41 @@ async function press(name, tab = page) {
   await Promise.all([tab.waitForEvent("load"), click(name, tab)]);
 }
 
+// The clicks of a pair carry their own times, so that a busy machine cannot delay them. These are
+// in the future, because a page cannot represent a time before its own start.
+let pairMs = Date.now() + 3_600_000;
+
 /**
- * Makes the second click or tap of a pair, on this button, and asserts that it submits nothing.
- *
- * It comes `delayMs` after the page has changed, as if the shop took no time to respond. The event
- * carries that time, as one from a mouse does, however late a busy machine delivers it.
+ * Presses the button `first`, and `delayMs` later the button `second`, which is moved under the
+ * pointer. Returns whether that "submitted" its form, or was "ignored".
  */
-async function clickAgain(name, delayMs, tab) {
-  await waitAfterChange(delayMs, tab);
-  const { x, y, changedAt } = await button(name, tab).evaluate(element => {
-    element.scrollIntoView({ block: "center" });
+async function clickTwice(first, second, delayMs, tab, loads = true) {
+  await button(first, tab).scrollIntoViewIfNeeded();
+  const box = await button(first, tab).boundingBox();
+  const point = { x: box.x + box.width / 2, y: box.y + box.height / 2 };
+  const devtools = await tab.context().newCDPSession(tab);
+  function clickAt(ms) {
+    const timestamp = ms / 1000;
+    const touch = (type, touchPoints) =>
+      devtools.send("Input.dispatchTouchEvent", { type, touchPoints, timestamp });
+    const left = { ...point, timestamp, button: "left", clickCount: 1 };
+    const mouse = type => devtools.send("Input.dispatchMouseEvent", { type, ...left });
+    if (isPhone(tab)) return Promise.all([touch("touchStart", [point]), touch("touchEnd", [])]);
+    return Promise.all([mouse("mousePressed"), mouse("mouseReleased")]);
+  }
+
+  pairMs += 10_000;
+  await Promise.all([tab.waitForEvent(loads ? "load" : "console"), clickAt(pairMs)]);
+  await button(second, tab).evaluate((element, { x, y }) => {
+    element.style = `position: fixed; left: ${x}px; top: ${y}px; translate: -50% -50%`;
     element.addEventListener("click", () => (window.outcome = "ignored"));
     element.form.addEventListener("submit", event => {
       window.outcome = "submitted";
       event.preventDefault();
     });
-    const { x, y, width, height } = element.getBoundingClientRect();
-    const changedAt = performance.timeOrigin + window.changedAt;
-    return { x: x + width / 2, y: y + height / 2, changedAt };
-  });
-  const devtools = await tab.context().newCDPSession(tab);
-  const timestamp = (changedAt + delayMs) / 1000;
-  const touch = (type, touchPoints) =>
-    devtools.send("Input.dispatchTouchEvent", { type, touchPoints, timestamp });
-  const left = { x, y, timestamp, button: "left", clickCount: 1 };
-  const mouse = type => devtools.send("Input.dispatchMouseEvent", { type, ...left });
-  if (isPhone(tab)) await Promise.all([touch("touchStart", [{ x, y }]), touch("touchEnd", [])]);
-  else await Promise.all([mouse("mousePressed"), mouse("mouseReleased")]);
-  const outcome = await (await tab.waitForFunction(() => window.outcome)).jsonValue();
-  assert.equal(outcome, "ignored", `${name}, ${delayMs} ms after the first click`);
-  await tab.reload();
+  }, point);
+  await clickAt(pairMs + delayMs);
+  return (await tab.waitForFunction(() => window.outcome)).jsonValue();
 }
 
 async function add(product, size) {
@@ -165,12 +166,16 @@ function step(name) {
   console.log(`${process.uptime().toFixed(0).padStart(3)} s  ${name}`);
 }
 
-const { copies } = await (await fetch(`${dev}/v1/copies/carts/user-zoe`)).json();
-const owners = copies.slice(0, 3).map(copy => copy.name);
+async function ownersOf(cart) {
+  const { copies } = await (await fetch(`${dev}/v1/copies/carts/${cart}`)).json();
+  return copies.slice(0, 3).map(copy => copy.name);
+}
+
+const owners = await ownersOf("user-zoe");
 const others = ["n1", "n2", "n3", "n4", "n5"].filter(name => !owners.includes(name));
 const shop = await startShop([...owners, ...others]);
 const phone = new Cart(new Client(owners.map(nodeUrl)), "user-zoe");
-const incomplete = /^Your cart may be incomplete/;
+const incomplete = /^Your cart may be incomplete, and its items and quantities out of date/;
 
 step("a guest picks sizes, submits a form twice, and sets 2 to 3 in two tabs");
 await page.goto(shop);
@@ -211,8 +216,8 @@ await old.close();
 step("a forged form or cookie changes nothing");
 const tea = { ...form, sku: "tea" };
 await context.request.post(`${shop}/add`, { form: { ...tea, csrf: "forged" } });
-const { value } = (await context.cookies()).find(cookie => cookie.name === "visitor");
-const headers = { cookie: `visitor=${value}0` };
+const visitor = (await context.cookies()).find(cookie => cookie.name.startsWith("visitor"));
+const headers = { cookie: `${visitor.name}=${visitor.value}0` };
 const body = new URLSearchParams(tea);
 const forged = await fetch(`${shop}/add`, { method: "POST", headers, body, redirect: "manual" });
 assert.equal(forged.headers.get("location"), "/?notice=outdated");
@@ -286,6 +291,51 @@ for (const each of [page, tab]) {
 await shows({});
 await picture("ordered");
 
+step("the owners are killed, and the tablet's session still has milk that was ordered elsewhere");
+// One owner of the buyer's notes must survive.
+let buyer = "a";
+const ownersOfBuyer = async prefix => new Set(await ownersOf(`${prefix}user-${buyer}`));
+while ((await ownersOfBuyer("notes-")).isSubsetOf(await ownersOfBuyer(""))) buyer += "a";
+await logIn(tablet, buyer);
+await press("Add Oat milk", tablet);
+await press("Log out");
+await logIn(page, buyer);
+await press("Check out");
+await settles();
+const killed = await ownersOfBuyer("");
+for (const name of killed) await put(`faults/${name}`, "kill");
+await set("Oat milk", 2, tablet);
+await shows({}, /^That item may already be ordered.* Your cart may be incomplete/, tablet);
+const held = tablet.getByRole("region", { name: "Awaiting confirmation" });
+assert.match(await held.innerText(), /× Oat milk/);
+await picture("ordered-in-outage", tablet);
+for (const name of killed) await put(`faults/${name}`, "heal");
+await settlesOn({});
+
+step("a new visitor's slower tab arrives after her first addition, and both tabs work");
+const [fast, newcomer] = [await openPage(), await openPage()];
+await newcomer.goto(shop);
+await fast.goto(shop);
+const slowPage = await newcomer.context().request.get(shop);
+await press("Add Green tea", fast);
+await fast.context().addCookies(await newcomer.context().cookies());
+const slow = await fast.context().newPage();
+await slow.route(shop, route => route.fulfill({ response: slowPage }), { times: 1 });
+await slow.goto(shop);
+await press("Add Oat milk", slow);
+await shows({ "Green tea": 1, "Oat milk": 1 }, /^$/, slow);
+
+step("deliberate clicks and keys count, however quick");
+for (const action of ["click", "press"]) {
+  for (const product of ["Linen shirt", "Wool socks", "Green tea", "Oat milk"]) {
+    const target = button(`Add ${product}`, fast);
+    const done = action === "click" ? target.click() : target.press("Enter");
+    await Promise.all([fast.waitForEvent("load"), done]);
+  }
+}
+const all = { "Linen shirt (S)": 2, "Wool socks (S)": 2, "Green tea": 3, "Oat milk": 3 };
+await shows(all, /^$/, fast);
+
 const PHONE = { viewport: { width: 390, height: 800 }, isMobile: true, hasTouch: true };
 for (const [user, options] of [["wide", {}], ["narrow", PHONE]]) {
   step(`the second click of a double click does nothing on a ${user} screen`);
@@ -293,30 +343,38 @@ for (const [user, options] of [["wide", {}], ["narrow", PHONE]]) {
   const account = new Cart(phone.client, `user-${user}`);
   for (const sku of ["milk", "socks"]) await account.add(sku);
   await tab.goto(shop);
-  await logIn(tab, user);
-  await clickAgain("Log out", 120, tab);
-  await press("Add Green tea", tab);
-  await clickAgain(isPhone(tab) ? "Check out" : "Add Green tea", 300, tab);
-  await press("Remove Oat milk", tab);
-  await clickAgain("Remove Wool socks", 200, tab);
-  const lines = { "Wool socks": 1, "Green tea": 1 };
-  await shows(lines, /^$/, tab);
+  await tab.getByLabel("Name").fill(user);
+  for (const [first, second, delayMs, expected] of [
+    ["Log in", "Log out", 120, "ignored"],
+    ["Add Green tea", "Check out", 300, "ignored"],
+    ["Remove Oat milk", "Remove Wool socks", 200, "ignored"],
+    ["Add Green tea", "Add Green tea", 700, "submitted"],
+  ]) {
+    assert.equal(await clickTwice(first, second, delayMs, tab), expected, `${first}, ${second}`);
+    await tab.reload();
+  }
+  await shows({ "Wool socks": 1, "Green tea": 2 }, /^$/, tab);
 
   // The page stays, as it does until a slow response arrives. The form is not really sent, because
   // Playwright would wait for that navigation.
   await button("Log out", tab).evaluate(element =>
-    element.form.addEventListener("submit", event => event.preventDefault(), { once: true }),
+    element.form.addEventListener("submit", event => console.log(event.preventDefault())),
   );
-  await click("Log out", tab);
-  await clickAgain("Log out", 120, tab);
+  assert.equal(await clickTwice("Log out", "Log out", 120, tab, false), "ignored");
+  await tab.reload();
 
-  step("a quantity that was only typed stops a checkout");
-  await tab.getByLabel("Quantity of Green tea").fill("2.0");
+  step("a quantity that was only typed outlasts another line's Update, and stops a checkout");
+  await tab.getByLabel("Quantity of Green tea").fill("1.0");
+  await set("Wool socks", 2, tab);
+  await shows({ "Wool socks": 2, "Green tea": 1 }, /Please press Update/, tab);
   await click("Check out", tab);
-  await tab.getByRole("alert").getByText("Please press Update").waitFor();
+  assert.equal(await tab.locator(":focus").getAttribute("aria-label"), "Quantity of Green tea");
+  await picture(`unsaved-${user}`, tab);
   const width = await tab.evaluate(() => document.documentElement.scrollWidth);
   assert.equal(width, tab.viewportSize().width);
   await press("Update Green tea", tab);
+  const outdated = await tab.context().newPage();
+  await outdated.goto(shop);
 
   step("a double click places one order, and a reload does not repeat its notice");
   // Another device adds milk between the order and the next page, which can thus be checked out.
@@ -325,11 +383,17 @@ for (const [user, options] of [["wide", {}], ["narrow", PHONE]]) {
     await account.add("milk");
     await route.fulfill({ response });
   });
-  await press("Check out", tab);
-  assert.match(await tab.getByRole("status").innerText(), /order 1:.*Total: €25.00$/s);
-  await clickAgain("Check out", 300, tab);
+  assert.equal(await clickTwice("Check out", "Check out", 300, tab), "ignored");
+  assert.match(await tab.getByRole("status").innerText(), /order 1:.*Total: €30.50$/s);
+  await tab.reload();
   await shows({ "Oat milk": 1 }, /^$/, tab);
   assert.equal(await tab.getByRole("status").count(), 0);
+
+  step("Remove on an outdated tab shows that the item was ordered");
+  await press("Remove Green tea", outdated);
+  await shows({ "Oat milk": 1 }, /^That item may already be ordered/, outdated);
+  assert.match(await outdated.getByRole("group").innerText(), /1 × Green tea/);
+  await picture(`too-late-${user}`, outdated);
   await tab.context().close();
 }
 

@@ -170,8 +170,9 @@ class Shopper(Browser):
             quantity = self.rng.choice([0, next(self.quantities)])
             size = line["attributes"]["size"]
             retries = self.tally["retries"]
-            self.confirm("/set", {**form, "quantity": quantity}, ["=gone", "=concurrent"])
-            is_refused = self.url.endswith("=gone")
+            refusals = "=gone", "=too_late"
+            self.confirm("/set", {**form, "quantity": quantity}, [*refusals, "=concurrent"])
+            is_refused = self.url.endswith(refusals)
             if is_refused and self.tally["retries"] == retries:
                 return
             self.removed.update(add_id[14:] for add_id in line["add_ids"])
