@@ -43,14 +43,9 @@ pub(crate) struct Target {
 /// The flag of every command that connects to nodes.
 #[derive(clap::Args)]
 pub(crate) struct Certificate {
-    /// Directory with tls.crt, tls.key and ca.crt, if the cluster uses TLS
-    #[arg(
-        long,
-        value_name = "DIR",
-        env = Certificate::VARIABLE,
-        hide_env_values = true,
-        help_heading = "Connection"
-    )]
+    /// Directory with tls.crt, tls.key and ca.crt, if the cluster uses TLS [env: CARTWHEEL_TLS]
+    // clap would refuse an empty variable, and hide where a value came from.
+    #[arg(long, value_name = "DIR", help_heading = "Connection")]
     tls: Option<PathBuf>,
 }
 
@@ -76,15 +71,23 @@ impl Certificate {
         std::env::var_os(Self::VARIABLE).filter(|dir| !dir.is_empty()).map(PathBuf::from)
     }
 
-    /// Whether `--tls` names a certificate that the environment does not.
+    /// Whether `--tls` names a certificate.
     pub(crate) fn is_explicit(&self) -> bool {
-        self.tls.is_some() && self.tls != Self::dir_from_env()
+        self.tls.is_some()
     }
 
-    /// Reads the certificate.
+    /// Returns the flag or the variable that names the certificate.
+    fn source(&self) -> &'static str {
+        if self.is_explicit() { "--tls" } else { Self::VARIABLE }
+    }
+
+    /// Reads the certificate, and checks that it is valid now.
     pub(crate) fn read(&self) -> Result<Option<Tls>, Failure> {
-        let read = self.tls.as_deref().map(Tls::read).transpose();
-        read.map_err(|error| Failure::arguments(format!("--tls: {error}")))
+        let Some(dir) = self.tls.clone().or_else(Self::dir_from_env) else { return Ok(None) };
+        let source = self.source();
+        let tls = Tls::read(&dir).map_err(|why| Failure::arguments(format!("{source}: {why}")))?;
+        tls.check_validity().map_err(|why| Failure::crashed(format!("{source}: {why}")))?;
+        Ok(Some(tls))
     }
 }
 
@@ -155,8 +158,12 @@ impl Target {
                 return Failure::crashed(format!("{error}; renew it with `cartwheel cert`"));
             }
             if error.to_string().contains("UnknownIssuer") {
-                let why = "the node's certificate is not signed by a CA in the ca.crt of --tls";
-                return Failure::crashed(format!("{error}; {why}"));
+                let why = "the node's certificate is not signed by a CA in the ca.crt of";
+                return Failure::crashed(format!("{error}; {why} {}", self.certificate.source()));
+            }
+            if error.to_string().contains("received fatal alert") {
+                let why = "the node refuses the tls.crt of";
+                return Failure::crashed(format!("{error}; {why} {}", self.certificate.source()));
             }
             if error.to_string().contains("TLS") {
                 return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));

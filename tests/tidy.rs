@@ -32,7 +32,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("properties", &["protocol"]),
     ("model", &["args", "atomic", "properties", "protocol", "text"]),
     ("simulator", &["driver", "environment", "properties", "protocol"]),
-    ("rpc", &["protocol", "text"]),
+    ("rpc", &["protocol"]),
     ("client", &["atomic", "protocol", "rpc"]),
     ("node", &["args", "driver", "protocol", "rpc", "text"]),
     ("http", &["client", "text"]),

@@ -121,7 +121,10 @@ fn certificate_of_the_environment_is_used_only_against_a_running_cluster() {
     let (address, _reserved) = reserve();
 
     let (code, said) = run(&format!("--against {address}"));
-    assert!(code == Some(254) && said.contains("from-env"), "{said}");
+    assert!(
+        code == Some(254) && said.contains("CARTWHEEL_TLS") && said.contains("from-env"),
+        "{said}"
+    );
     let (code, said) = run(&format!("--against {address} --tls from-flag"));
     assert!(code == Some(254) && said.contains("from-flag"), "{said}");
     let (code, said) = run("--on simulator --nemesis none --time-limit 2s --seed 7");

@@ -193,6 +193,22 @@ fn node_does_not_start_with_the_certificate_of_an_operator() {
 }
 
 #[test]
+fn error_names_the_flag_or_the_variable_and_an_empty_variable_is_unset() {
+    let (address, _reserved) = reserve();
+    for (variable, flags, expected) in [
+        ("nowhere", &[][..], "CARTWHEEL_TLS: nowhere/tls.crt"),
+        ("nowhere", &["--tls", "nowhere"], "--tls: nowhere/tls.crt"),
+        ("", &[], "cannot connect"),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+        command.args(["ring", "--node", &address]).args(flags).env("CARTWHEEL_TLS", variable);
+        let output = command.output().expect("it runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains(expected), "{said}");
+    }
+}
+
+#[test]
 fn expiry_of_the_issuing_ca_is_reported_and_that_of_others_in_the_bundle_is_not() {
     let ca = |not_after| {
         let mut params = CertificateParams::default();
@@ -250,7 +266,7 @@ fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
     });
     eventually("n1 is ready", || n1.get("/ready", &token).contains(" 200 "));
 
-    assert_eq!(cert(dir, &["node", "n1", "--valid-for", "1s"]).0, 0);
+    assert_eq!(cert(dir, &["node", "n1", "--valid-for", "5s"]).0, 0);
     n1.await_log("the certificate expired at");
     assert_eq!(n1.until(&admin, &["get", "colour"], "the node's certificate expired at"), 255);
     let (code, said) = others[0].run(&admin, &["status"]);

@@ -24,6 +24,7 @@ use cartwheel_rpc::{
     members::Changes,
     names,
     service::ClientApiClient,
+    stream::Stream,
     tls::{self, Tls},
 };
 use futures::future::BoxFuture;
@@ -100,6 +101,13 @@ impl ConnectOptions {
         let translated = translator.translate(address);
         translated.map_err(|why| ConnectionError::Unreachable { address: address.into(), why })
     }
+
+    async fn dial(self, address: String) -> Result<(Stream, Welcome, Duration), ConnectionError> {
+        let address = self.translate(&address)?;
+        let kind = Kind::Client { origin: self.origin.clone() };
+        let hello = Hello { kind, cluster: self.cluster, formats: self.formats };
+        timed_dial(&address, &hello, self.tls.as_ref(), self.connect, self.handshake).await
+    }
 }
 
 impl Default for ConnectOptions {
@@ -157,12 +165,15 @@ impl Connection {
         how: &'a ConnectOptions,
     ) -> BoxFuture<'a, Result<Self, ConnectionError>> {
         Box::pin(async move {
-            let kind = Kind::Client { origin: how.origin.clone() };
-            let hello = Hello { kind, cluster: how.cluster, formats: how.formats };
-            let address = how.translate(address)?;
-            let (stream, welcome, round_trip) =
-                timed_dial(&address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
-            let outdated = tls::outdated(&stream);
+            let dial = {
+                let address = address.to_owned();
+                let how = how.clone();
+                move || how.clone().dial(address.clone())
+            };
+            let (stream, welcome, round_trip) = dial().await?;
+            // A trial connection shows that this one can be replaced.
+            let replaceable = tls::replacement(&stream, dial);
+            let distrusted = tls::distrusted(&stream);
             let received = Received::default();
             let frames = Frames::of_dialler(welcome.format).counting(received.clone());
             let transport = frames.over(stream);
@@ -173,7 +184,12 @@ impl Connection {
                     tracing::debug!(%error, "a connection to a node broke");
                 }
             });
-            let watching = tokio::spawn(outdated);
+            let watching = tokio::spawn(async move {
+                tokio::select! {
+                    _ = replaceable => {}
+                    _ = distrusted => {}
+                }
+            });
             Ok(Self { api: client, welcome, round_trip, received, dispatching, watching })
         })
     }
@@ -198,8 +214,8 @@ impl Connection {
         !self.dispatching.is_finished()
     }
 
-    /// Returns whether the connection should be replaced, because the certificate files have been
-    /// reloaded or the node's certificate has expired. Calls in flight may still finish on it.
+    /// Returns whether the connection should be replaced: the node's certificate is distrusted, or
+    /// the node accepts reloaded certificate files. Calls in flight may still finish on it.
     pub fn is_outdated(&self) -> bool {
         self.watching.is_finished()
     }

@@ -139,7 +139,8 @@ pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 pub use {
     barrier::obstacles,
     cartwheel_rpc::{
-        copies, error_code::ErrorCode, handshake, http_route, ids::new_put_id, ports, service,
+        copies, error_code::ErrorCode, handshake, http_route, ids::new_put_id, ports, reload,
+        service, tls::read_pem,
     },
     connection::{Attempt, Connection},
     listing::{PageMismatch, check_page},

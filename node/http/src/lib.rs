@@ -83,8 +83,8 @@ struct Api {
     bodies: Bodies,
 }
 
-/// Starts the API, and returns its router and its report on the token file. The task that reloads
-/// that file runs on the current tokio runtime until the router is dropped.
+/// Starts the API, and returns its router and its report on the token file. That file is reloaded
+/// until the router is dropped.
 pub fn start(site: Site) -> (Router, watch::Receiver<TokenReport>) {
     let Site { node, local, tls, is_local, needs_tokens, token_file, body_budget_bytes, pages } =
         site;

@@ -14,7 +14,7 @@ use tokio::{net::TcpStream, time::timeout};
 use cartwheel_protocol::membership::IdentityResponse;
 
 use crate::{
-    handshake::{self, HandshakeError, Hello, Welcome},
+    handshake::{self, HandshakeError, Hello, Refused, Welcome},
     names,
     stream::Stream,
     tls::Tls,
@@ -69,6 +69,14 @@ pub enum ConnectionError {
     /// The other side could not decode a message.
     #[error("the peer could not decode the request: {0}")]
     Undecodable(String),
+}
+
+impl ConnectionError {
+    /// Returns whether a peer refused this node because this node's store is stale.
+    #[doc(hidden)]
+    pub fn is_behind(&self) -> bool {
+        matches!(self, Self::Handshake(HandshakeError::Refused(Refused::Behind(_))))
+    }
 }
 
 /// Connects to `address` (`host:port`), with TLS if `tls` is given, and performs the handshake.

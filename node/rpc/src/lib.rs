@@ -22,6 +22,7 @@ pub mod names;
 pub mod pool;
 pub mod ports;
 pub mod reaping;
+pub mod reload;
 pub mod service;
 pub mod stream;
 pub mod tls;

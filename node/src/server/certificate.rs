@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use cartwheel_rpc::tls::{Expiry, Tls};
 use metrics::gauge;
 
-/// Reloads the certificate's files and logs each change, until the task is aborted.
+/// Logs each reload of the certificate's files, until the task is aborted.
 pub(crate) async fn watch(tls: Tls) {
     match tls.follow(|| tracing::info!("reloaded the certificate files")).await {}
 }

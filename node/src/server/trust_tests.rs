@@ -3,9 +3,10 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
-    fs,
+    fs::{self, File},
+    ops::Range,
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use cartwheel_client::{Attempt, ConnectOptions, Connection};
@@ -49,13 +50,18 @@ struct Secured {
     node: Arc<Node>,
     address: String,
     server: Server,
+    tls: Tls,
 }
 
 fn ca(name: &str) -> Ca {
+    Ca::self_signed(ca_params(name), KeyPair::generate().unwrap()).unwrap()
+}
+
+fn ca_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    Ca::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    params
 }
 
 impl Holder {
@@ -67,20 +73,29 @@ impl Holder {
     }
 
     fn issue(&self, issuer: &Ca, names: &[&str], valid_for: Duration) {
+        self.issue_for(issuer, names, UNIX_EPOCH..SystemTime::now() + valid_for);
+    }
+
+    fn issue_for(&self, issuer: &Ca, names: &[&str], period: Range<SystemTime>) {
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(names).unwrap();
-        params.not_after = (SystemTime::now() + valid_for).into();
+        params.not_before = period.start.into();
+        params.not_after = period.end.into();
         let key = KeyPair::generate().unwrap();
-        self.write("tls.crt", &params.signed_by(&key, issuer).unwrap().pem());
-        self.write("tls.key", &key.serialize_pem());
+        self.write("tls.crt", params.signed_by(&key, issuer).unwrap().pem());
+        self.write("tls.key", key.serialize_pem());
     }
 
     fn trust(&self, cas: &[&Ca]) {
-        self.write("ca.crt", &cas.iter().map(|ca| ca.pem()).collect::<String>());
+        self.write("ca.crt", cas.iter().map(|ca| ca.pem()).collect::<String>());
     }
 
-    fn write(&self, file: &str, text: &str) {
-        fs::write(self.0.path().join(file), text).unwrap();
+    /// Writes a file. All have the same modification time, as in a Nix store.
+    fn write(&self, file: &str, contents: impl AsRef<[u8]>) {
+        let new = self.0.path().join("new");
+        fs::write(&new, contents).unwrap();
+        File::open(&new).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        fs::rename(new, self.0.path().join(file)).unwrap();
     }
 
     fn tls(&self) -> Tls {
@@ -106,11 +121,10 @@ impl Secured {
         let listener = bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let tls = holder.tls();
-        tokio::spawn(super::certificate::watch(tls.clone()));
-        let identity = Identity { tls: Some(tls), ..identity(node_id(0), &address) };
+        let identity = Identity { tls: Some(tls.clone()), ..identity(node_id(0), &address) };
         let node = Arc::<Node>::default();
         let server = Server::start(listener, identity, patient(), node.clone());
-        Self { node, address, server }
+        Self { node, address, server, tls }
     }
 }
 
@@ -144,6 +158,101 @@ fn files_that_were_saved_on_windows_are_read() {
             assert_eq!(holder.tls().role(), Role::Node);
         }
     }
+}
+
+#[test]
+fn every_ca_of_a_bundle_is_trusted_unless_it_is_commented_out() {
+    let own = ca("own");
+    let holder = Holder::new(&own, &[NODE], &[&own]);
+    let other = ca("other").pem();
+    for (between, is_trusted) in
+        [(&b""[..], true), (b"\xef\xbb\xbf", true), (b"\nM\xfcller\n", true), (b"\n# ", false)]
+    {
+        holder.write("ca.crt", [other.trim().as_bytes(), between, own.pem().as_bytes()].concat());
+        assert_eq!(Tls::read(holder.0.path()).is_ok(), is_trusted, "{between:?}");
+    }
+}
+
+#[test]
+fn only_the_intermediates_on_the_path_count_and_an_error_names_them() {
+    let root = ca("root");
+    let key = KeyPair::generate().unwrap().serialize_pem();
+    let [expired, current, future] =
+        [(2000, 2001), (2000, 3000), (3000, 3001)].map(|(from, to)| {
+            let mut params = ca_params("intermediate");
+            params.not_before = rcgen::date_time_ymd(from, 1, 1);
+            params.not_after = rcgen::date_time_ymd(to, 1, 1);
+            Ca::signed_by(params, KeyPair::from_pem(&key).unwrap(), &root).unwrap()
+        });
+    let holder = Holder::new(&current, &[NODE], &[&root]);
+    let own = fs::read_to_string(holder.0.path().join("tls.crt")).unwrap();
+
+    holder.write("tls.crt", [own.clone(), expired.pem(), future.pem(), current.pem()].concat());
+    holder.tls().check_validity().unwrap();
+    holder.write("tls.crt", [own, future.pem(), expired.pem()].concat());
+    let error = holder.tls().check_validity().unwrap_err().to_string();
+    assert!(error.contains("the intermediate certificate at position 3 expired at"), "{error}");
+}
+
+#[tokio::test]
+async fn early_certificate_waits_for_its_time_and_its_cas_do_not() {
+    let old = ca("old");
+    let new = ca("new");
+    let files = Holder::new(&old, &[NODE], &[&old]);
+    let Secured { address, tls, server: _server, .. } = Secured::start(&files);
+    let of_new = Holder::new(&new, &[CLIENT], &[&old, &new]);
+    let reports = |words| tls.problems().iter().any(|problem| problem.contains(words));
+
+    let now = SystemTime::now();
+    files.trust(&[&old, &new]);
+    files.issue_for(&new, &[NODE], now + DAY..now + 3 * DAY);
+    until("it is reported", || reports("tls.crt: the certificate is not valid before")).await;
+    Connection::open(&address, &of_new.options()).await.unwrap();
+
+    let switch = SystemTime::now() + Duration::from_secs(3);
+    files.issue_for(&new, &[NODE], switch - Duration::from_mins(5)..now + 3 * DAY);
+    until("it is in use", || tls.expiry().certificate > now + 2 * DAY).await;
+    assert!(SystemTime::now() + Duration::from_secs(1) > switch, "it was used too early");
+}
+
+#[tokio::test]
+async fn new_certificate_is_reported_while_it_needs_the_old_ca_and_used_at_once_without_it() {
+    let old = ca("old");
+    let new = ca("new");
+    let files = Holder::new(&old, &[NODE], &[&old, &new]);
+    let tls = files.tls();
+    let now = SystemTime::now();
+    files.issue_for(&new, &[NODE], now..now + 3 * DAY);
+    until("it is reported", || tls.problems().concat().contains("keep its CA trusted")).await;
+    files.trust(&[&new]);
+    until("it is in use", || tls.expiry().certificate > now + 2 * DAY).await;
+    assert_eq!(tls.problems(), [""; 0]);
+}
+
+#[tokio::test]
+async fn connections_are_kept_while_their_replacements_are_refused() {
+    let old = ca("old");
+    let new = ca("new");
+    let files = Holder::new(&old, &[NODE], &[&old]);
+    let server = Secured::start(&files);
+    let renewed = Holder::new(&old, &[NODE], &[&old, &new]);
+    let options = renewed.options();
+    let client = Connection::open(&server.address, &options).await.unwrap();
+    let identity = Identity { tls: options.tls, ..identity(DIALER, "127.0.0.1:1") };
+    let events = Arc::new(Events::default());
+    let peers = TcpPeers::new(identity, patient(), events.clone(), Arc::new(Gate::new(usize::MAX)));
+    peers.set_peers([(node_id(0), server.address.as_str().into())]);
+    until("the peer is connected", || peers.connected() == [node_id(0)]).await;
+
+    renewed.issue(&new, &[NODE], DAY);
+    let refused = || server.server.counter().counts().refused_connections;
+    until("both have tried again", || refused() >= 4).await;
+    assert!(!client.is_outdated());
+
+    files.trust(&[&old, &new]);
+    until("both are replaced", || client.is_outdated() && peers.counts()[0].1.opened == 2).await;
+    assert_eq!(events.heard(), ["n1 opened"]);
+    peers.shutdown().await;
 }
 
 #[tokio::test]

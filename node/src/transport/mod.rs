@@ -6,7 +6,7 @@
 //! waiting for a timeout. An idle connection is probed with empty batches, so a link that silently
 //! drops packets is detected too.
 //!
-//! A connection whose certificates are [outdated](tls::outdated) is replaced without losing a
+//! A connection whose certificates are outdated is [replaced](tls::replacement) without losing a
 //! message.
 //!
 //! A connection is [lent](crate::sync::lend), so a shard usually writes its batches itself.
@@ -323,7 +323,7 @@ impl Dialer {
                 Err(closed) => closed,
             };
             *self.link.connect_error.lock() = Some(closed.to_string());
-            if !was_reported || is_behind(&closed) {
+            if !was_reported || closed.is_behind() {
                 self.events.on_closed(self.node, &closed);
                 was_reported = true;
             }
@@ -340,12 +340,12 @@ impl Dialer {
         round_trip: Duration,
     ) -> Result<!, ConnectionError> {
         loop {
-            let outdated = tls::outdated(&stream);
+            let replacing = tls::replacement(&stream, || self.connect());
             let mut feeding = pin!(lend(feed(self.clone(), stream, format, round_trip)));
             let (replacement, welcome, _) = tokio::select! {
                 biased;
                 fed = &mut feeding => return Err(fed.expect_err("only a paused feed succeeds")),
-                connected = outdated.then(|()| self.connect()) => connected?,
+                connected = replacing => connected?,
             };
 
             // Messages stay in order only if the old connection has delivered all of its own.
@@ -397,9 +397,4 @@ impl Dialer {
         }
         Ok((stream, welcome, round_trip))
     }
-}
-
-/// Returns whether the peer refused this node because this node's store is stale.
-fn is_behind(closed: &ConnectionError) -> bool {
-    matches!(closed, ConnectionError::Handshake(HandshakeError::Refused(Refused::Behind(_))))
 }

@@ -36,7 +36,7 @@ use tokio::{
 
 use super::{
     Dialer, Dropped, Identity, Incarnations, LASTING, Limits, Link, PeerEvents, PeerTransport,
-    TcpPeers, is_behind,
+    TcpPeers,
 };
 use crate::{
     server::{
@@ -284,7 +284,7 @@ async fn gossip_overtaking_the_hello_is_not_a_rollback() {
             handshake::receive(&mut stream, Duration::from_secs(30), refuse).await.unwrap_err();
         };
         let (dialled, ()) = tokio::join!(dialer.connect(), refuses);
-        assert_eq!(dialled.err().map(|closed| is_behind(&closed)), Some(expected), "{commits}");
+        assert_eq!(dialled.err().map(|closed| closed.is_behind()), Some(expected), "{commits}");
     }
 }
 

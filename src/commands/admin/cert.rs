@@ -8,7 +8,7 @@ use std::{
 };
 
 use cartwheel_args::{duration_in, format_duration};
-use cartwheel_client::{Role, Tls};
+use cartwheel_client::{Role, Tls, read_pem};
 use clap::ValueEnum;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -123,7 +123,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     // A node that finds a mix of old and new files keeps the old ones and retries.
     write(&holder_dir.join("tls.key"), &key.serialize_pem(), 0o600)?;
     write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
-    let root = cartwheel_text::read(dir.join(CA_CERTIFICATE)).map_err(Failure::crashed)?;
+    let root = read_pem(&dir.join(CA_CERTIFICATE)).map_err(Failure::crashed)?;
     write(&holder_dir.join(CA_CERTIFICATE), &root, 0o644)?;
 
     // Reading the files back shows that a node can load them.
@@ -174,7 +174,7 @@ fn read_ca_key(dir: &Path) -> Result<KeyPair, Failure> {
             dir.join(file).display()
         ))
     };
-    let read = |file| cartwheel_text::read(dir.join(file)).map_err(|error| refused(file, &error));
+    let read = |file| read_pem(&dir.join(file)).map_err(|error| refused(file, &error));
     let key = KeyPair::from_pem(&read(CA_KEY)?).map_err(|error| refused(CA_KEY, &error))?;
     let bundle = CertificateDer::pem_slice_iter(read(CA_CERTIFICATE)?.as_bytes())
         .collect::<Result<Vec<_>, _>>()

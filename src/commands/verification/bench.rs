@@ -27,9 +27,9 @@ pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Fail
     if certificate.is_explicit() && args.against.is_empty() {
         return Err(Failure::arguments("--tls needs --against"));
     }
-    let tls = certificate.read()?;
+    let tls = if args.against.is_empty() { None } else { certificate.read()? };
     // This is no error, because the certificate comes from the environment.
-    if tls.is_some() && args.against.is_empty() {
+    if args.against.is_empty() && Certificate::dir_from_env().is_some() {
         output::warning("TLS is used only with --against");
     }
     if !cartwheel_node::IS_OPTIMIZED {

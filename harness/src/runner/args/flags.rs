@@ -272,7 +272,7 @@ impl CampaignArgs {
     /// clap cannot supply it, because a value from the environment would conflict with their flags.
     #[must_use]
     pub fn with_default_tls(mut self, dir: Option<PathBuf>) -> Self {
-        self.platform.tls = self.platform.tls.or(dir);
+        self.platform.default_tls = dir;
         self
     }
 

@@ -3,20 +3,12 @@
 //! A missing or empty file has no tokens, so every request is refused. A file that is unreadable or
 //! broken changes nothing, so that a bad edit locks no application out. Both are reported.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{ops::ControlFlow, path::PathBuf, sync::Arc};
 
-use cartwheel_client::service::TokenReport;
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use cartwheel_client::{reload, service::TokenReport};
+use tokio::sync::watch;
 
 use super::{TokenError, Tokens, expiry::ExpiredUses, read};
-
-/// The pause between two reads of the file. Comparing modification times instead could miss a
-/// revocation.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes the tokens in use, and the report on them.
 struct Publisher {
@@ -37,7 +29,13 @@ pub(crate) fn start(
     let receivers = (publisher.tokens.subscribe(), publisher.report.subscribe());
     publisher.publish(path.as_deref().map_or_else(|| Ok(Tokens::default()), read), now_s());
     if let Some(path) = path {
-        tokio::spawn(publisher.follow(path.into(), now_s));
+        reload::spawn(move || {
+            if publisher.tokens.is_closed() {
+                return ControlFlow::Break(());
+            }
+            publisher.publish(read(&path), now_s());
+            ControlFlow::Continue(())
+        });
     }
     receivers
 }
@@ -50,18 +48,6 @@ impl Publisher {
             tokens: watch::Sender::default(),
             expired_uses,
             report: watch::Sender::new(report),
-        }
-    }
-
-    async fn follow(self, path: Arc<Path>, now_s: impl Fn() -> u64) {
-        while !self.tokens.is_closed() {
-            sleep(RELOAD_INTERVAL).await;
-            let path = path.clone();
-            // A disk that hangs must not block the threads that serve requests.
-            match spawn_blocking(move || read(&path)).await {
-                Ok(result) => self.publish(result, now_s()),
-                Err(error) => tracing::debug!(%error, "the token file was not read"),
-            }
         }
     }
 

@@ -5,42 +5,52 @@
 //! Host names are not verified, so a node keeps its certificate when its address changes. Replaced
 //! files are reloaded without a restart. `ca.crt` may be a bundle of several CAs, which allows CA
 //! rotation without downtime. An open connection is trusted only for as long as a new one would be:
-//! see [`distrusted`] and [`outdated`].
+//! see [`distrusted`] and [`replacement`].
 
+mod files;
+mod path;
 mod session;
 mod validity;
 
 use std::{
     io,
+    ops::ControlFlow,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use humantime::format_rfc3339_seconds;
-use parking_lot::{Mutex, MutexGuard};
-use tokio::{io::AsyncWriteExt, net::TcpStream, sync::watch, time::sleep_until};
+use parking_lot::Mutex;
+use tokio::{io::AsyncWriteExt, net::TcpStream, sync::watch};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector,
     rustls::{
         self, CertificateError, ClientConfig, RootCertStore, ServerConfig,
         crypto::{CryptoProvider, ring},
-        pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+        pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
         server::{WebPkiClientVerifier, danger::ClientCertVerifier},
         version::TLS13,
     },
 };
 use webpki::EndEntityCert;
 
-pub use self::session::{Session, distrusted, outdated};
-use self::{session::Handshake, validity::Validity};
+pub use self::{
+    files::read_pem,
+    session::{Session, distrusted, replacement},
+};
+use self::{
+    files::{CAS, CHAIN, Files, KEY},
+    path::CertificationPath,
+    session::Handshake,
+    validity::Validity,
+};
 use crate::{
     handshake::{self, Hello, HelloResponse, Kind, Refused},
+    reload,
     stream::Stream,
 };
 
-/// The minimum time between checks for replaced files.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The first byte of a TLS connection. That of ours is 0.
 const TLS_HANDSHAKE: u8 = 22;
 
@@ -105,15 +115,15 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    fn new(path: &Path, why: impl ToString) -> Self {
-        Self { path: path.to_owned(), why: why.to_string() }
+    fn new(dir: &Path, file: &str, why: impl ToString) -> Self {
+        Self { path: dir.join(file), why: why.to_string() }
     }
 }
 
 /// The times at which the certificates in use expire.
 #[derive(Clone, Copy, Debug)]
 pub struct Expiry {
-    /// The earliest expiry in `tls.crt`, which may include intermediate certificates.
+    /// The expiry of the certificate, or an earlier one of an intermediate on its path to the CA.
     pub certificate: SystemTime,
     /// The expiry of the CA in `ca.crt` that issued the certificate.
     pub ca: SystemTime,
@@ -121,28 +131,30 @@ pub struct Expiry {
 
 /// A certificate, its private key and the trusted CAs. Cloning is cheap.
 ///
-/// Replaced files take effect within a second.
+/// A thread reloads replaced files within a second, and their CAs apply at once. The previous
+/// certificate stays in use, if it can, until the new one has been valid for five minutes.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    dir: PathBuf,
-    read: Mutex<Read>,
+    /// The files in use.
     configs: watch::Sender<Arc<Configs>>,
+    reloaded: Mutex<Reloaded>,
 }
 
-/// The files as they were read last.
-#[derive(Debug)]
-struct Read {
-    checked_at: Instant,
-    changed: [Option<SystemTime>; 3],
-    /// Why the files on disk are not the ones in use.
-    reload_error: Option<TlsError>,
+/// How the files on disk differ from those in use.
+#[derive(Debug, Default)]
+struct Reloaded {
+    /// The last files that loaded, while the previous certificate is in use with their CAs.
+    waiting: Option<Arc<Configs>>,
+    /// Why the files on disk do not load.
+    error: Option<TlsError>,
 }
 
 #[derive(Debug)]
 struct Configs {
+    files: Files,
     dialler: Arc<ClientConfig>,
     acceptor: Arc<ServerConfig>,
     /// The acceptor's check of a dialler's certificate.
@@ -150,8 +162,9 @@ struct Configs {
     /// For HTTPS, where clients present no certificate.
     https: Arc<ServerConfig>,
     role: Role,
-    validity: Validity,
-    ca_validity: Validity,
+    paths: Vec<CertificationPath>,
+    /// The periods of the CAs, in the order of `ca.crt`.
+    ca_periods: Vec<Validity>,
 }
 
 impl Tls {
@@ -162,10 +175,15 @@ impl Tls {
     /// does not match the key, or was not issued by a CA in `ca.crt`. An expired certificate is
     /// loaded, so that a node can run until it is renewed; see [`Tls::check_validity`].
     pub fn read(dir: &Path) -> Result<Self, TlsError> {
-        let changed = changed(dir);
-        let configs = watch::Sender::new(Arc::new(Configs::read(dir)?));
-        let read = Mutex::new(Read { checked_at: Instant::now(), changed, reload_error: None });
-        Ok(Self(Arc::new(Shared { dir: dir.to_owned(), read, configs })))
+        let configs = watch::Sender::new(Arc::new(Configs::load(Files::read(dir)?)?));
+        let shared = Arc::new(Shared { configs, reloaded: Mutex::default() });
+        let weak = Arc::downgrade(&shared);
+        reload::spawn(move || {
+            let Some(shared) = weak.upgrade() else { return ControlFlow::Break(()) };
+            Self(shared).refresh();
+            ControlFlow::Continue(())
+        });
+        Ok(Self(shared))
     }
 
     /// Returns the role that the certificate grants.
@@ -175,8 +193,9 @@ impl Tls {
 
     /// Returns when the certificate and its CA expire.
     pub fn expiry(&self) -> Expiry {
-        let Configs { validity, ca_validity, .. } = *self.configs();
-        Expiry { certificate: validity.not_after, ca: ca_validity.not_after }
+        let configs = self.configs();
+        let path = configs.path(SystemTime::now());
+        Expiry { certificate: path.validity.not_after, ca: configs.ca_periods[path.ca].not_after }
     }
 
     /// Checks that the certificate is valid now.
@@ -184,37 +203,38 @@ impl Tls {
     /// # Errors
     /// Returns [`TlsError`] if it has expired or is not valid yet.
     pub fn check_validity(&self) -> Result<(), TlsError> {
-        let Some(why) = self.configs().validity.error(SystemTime::now()) else { return Ok(()) };
-        Err(TlsError::new(&self.0.dir.join(CERTIFICATE), format!("the certificate {why}")))
+        let configs = self.configs();
+        let now = SystemTime::now();
+        let Some(why) = configs.path(now).error(now) else { return Ok(()) };
+        Err(configs.files.error(CHAIN, why))
     }
 
     /// Returns a sentence for each problem that needs an operator: the certificate or its CA has
-    /// expired or is about to, or replaced files cannot be loaded.
+    /// expired or is about to, or replaced files cannot be loaded or used.
     pub fn problems(&self) -> Vec<String> {
+        let reloaded = self.0.reloaded.lock();
         let configs = self.configs();
-        let read = self.0.read.lock();
         let now = SystemTime::now();
-        let certificate = configs.validity.warning(now);
-        let ca = configs.ca_validity.warning(now);
+        let path = configs.path(now);
+        let certificate = path.validity.warning(now);
+        let ca = configs.ca_periods[path.ca].warning(now);
         let problems = [
-            certificate.map(|why| format!("the certificate {why}; renew it")),
+            certificate.map(|why| format!("{} {why}; renew it", path.limiting_certificate(now))),
             ca.map(|why| format!("the CA certificate {why}; rotate the CA")),
-            read.reload_error.as_ref().map(|error| {
+            reloaded.waiting.as_ref().and_then(|waiting| configs.waiting_problem(waiting, now)),
+            reloaded.error.as_ref().map(|error| {
                 format!("cannot reload {error}; the previous certificate files stay in use")
             }),
         ];
         problems.into_iter().flatten().collect()
     }
 
-    /// Checks the files every second, and calls `on_reload` whenever new ones have been loaded.
+    /// Calls `on_reload` whenever new files, or a certificate that has waited, come into use.
     pub async fn follow(&self, on_reload: impl Fn()) -> ! {
         let mut configs = self.0.configs.subscribe();
         loop {
-            let due = self.refresh().checked_at + RELOAD_INTERVAL;
-            if configs.borrow_and_update().has_changed() {
-                on_reload();
-            }
-            sleep_until(due.into()).await;
+            configs.changed().await.expect("the sender is borrowed");
+            on_reload();
         }
     }
 
@@ -228,7 +248,7 @@ impl Tls {
         let name = ServerName::try_from(Role::Node.name()).map_err(io::Error::other)?;
         let handshake = Handshake::begin(self);
         let stream = TlsConnector::from(handshake.configs.dialler.clone()).connect(name, stream);
-        let stream = handshake.finish(stream.await.map_err(explain_expiry)?.into())?;
+        let stream = handshake.finish(stream.await.map_err(explain_period)?.into())?;
 
         // rustls also accepts a wildcard for the name.
         if role(&stream) != Some(Role::Node) {
@@ -265,44 +285,60 @@ impl Tls {
     }
 
     fn configs(&self) -> Arc<Configs> {
-        drop(self.refresh());
         self.0.configs.borrow().clone()
     }
 
-    /// Reloads the files if they were replaced. Files that cannot be loaded, perhaps because only
-    /// some of them have been copied so far, are tried again at every check.
-    fn refresh(&self) -> MutexGuard<'_, Read> {
-        let Shared { dir, read, configs } = &*self.0;
-        let mut read = read.lock();
-        if read.checked_at.elapsed() < RELOAD_INTERVAL {
-            return read;
-        }
-        read.checked_at = Instant::now();
-        read.reload_error = None;
-        let changed = changed(dir);
-        if changed != read.changed {
-            match Configs::read(dir) {
-                Ok(reloaded) => {
-                    read.changed = changed;
-                    configs.send_replace(Arc::new(reloaded));
+    /// Reloads the files if their contents have changed, and switches to a certificate that has
+    /// waited long enough. Files that cannot be loaded, perhaps because only some of them have been
+    /// copied so far, are tried again at every check.
+    fn refresh(&self) {
+        let in_use = self.configs();
+        let read = Files::read(&in_use.files.dir);
+        let mut reloaded = self.0.reloaded.lock();
+        reloaded.error = None;
+
+        let mut next = None;
+        let newest = reloaded.waiting.as_ref().unwrap_or(&in_use);
+        if !read.as_ref().is_ok_and(|files| *files == newest.files) {
+            match read.and_then(Configs::load) {
+                Ok(new) => {
+                    // This fails if the new CAs do not accept the previous certificate.
+                    let kept = Configs::load(in_use.files.with_cas_of(&new.files));
+                    let new = Arc::new(new);
+                    next = Some(kept.map_or_else(|_| new.clone(), Arc::new));
+                    reloaded.waiting = Some(new);
                 }
-                Err(error) => read.reload_error = Some(error),
+                Err(error) => reloaded.error = Some(error),
             }
         }
-        read
+
+        let now = SystemTime::now();
+        let kept = next.as_ref().unwrap_or(&in_use);
+        let due = reloaded.waiting.take_if(|new| {
+            new.files == kept.files
+                || kept.path(now).validity.yields_to(new.path(now).validity, now)
+        });
+        if let Some(next) = due.or(next) {
+            self.0.configs.send_replace(next);
+        }
     }
 }
 
-/// Rewrites the error for a node's expired certificate, in which rustls prints Unix timestamps.
-fn explain_expiry(error: io::Error) -> io::Error {
-    let Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
-        not_after, ..
-    })) = error.get_ref().and_then(|cause| cause.downcast_ref())
-    else {
-        return error;
+/// Rewrites the errors about the period of a node's certificate, which have Unix timestamps.
+fn explain_period(error: io::Error) -> io::Error {
+    let (why, time): (_, &UnixTime) = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
+            not_after,
+            ..
+        })) => ("expired at", not_after),
+        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
+            not_before,
+            ..
+        })) => ("is not valid before", not_before),
+        Some(_) | None => return error,
     };
-    let expiry = format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(not_after.as_secs()));
-    io::Error::other(format!("the node's certificate expired at {expiry}"))
+    let time = format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
+    io::Error::other(format!("the node's certificate {why} {time}"))
 }
 
 /// Secures an accepted connection, if this side has certificates.
@@ -322,13 +358,6 @@ pub fn role(stream: &Stream) -> Option<Role> {
     }
 }
 
-const CERTIFICATE: &str = "tls.crt";
-const FILES: [&str; 3] = [CERTIFICATE, "tls.key", "ca.crt"];
-
-fn changed(dir: &Path) -> [Option<SystemTime>; 3] {
-    FILES.map(|file| std::fs::metadata(dir.join(file)).and_then(|found| found.modified()).ok())
-}
-
 /// The curves and ciphers. ring needs no long build in C; what it lacks, and is marked deprecated
 /// for, are key exchanges that a quantum computer cannot break.
 #[expect(deprecated, reason = "see above")]
@@ -337,44 +366,43 @@ fn crypto() -> Arc<CryptoProvider> {
 }
 
 impl Configs {
-    fn read(dir: &Path) -> Result<Self, TlsError> {
-        let [chain_file, key_file, ca_file] = FILES.map(|file| dir.join(file));
-        let (chain, periods): (Vec<_>, Vec<_>) = certificates(&chain_file)?.into_iter().unzip();
-        let validity = periods.iter().copied().fold(periods[0], Validity::intersect);
-        let Some(role) = Role::of(&chain[0]) else {
+    fn load(files: Files) -> Result<Self, TlsError> {
+        let chain = files.chain()?;
+        let Some(role) = Role::of(&chain.ders[0]) else {
             let names = Role::ALL.map(Role::name).join(", ");
-            let why = format!("the certificate has none of the names {names}");
-            return Err(TlsError::new(&chain_file, why));
+            return Err(
+                files.error(CHAIN, format!("the certificate has none of the names {names}"))
+            );
         };
+        let key = files.key()?;
 
-        let key = PrivateKeyDer::from_pem_slice(read_pem(&key_file)?.as_bytes());
-        let key = key.map_err(|error| TlsError::new(&key_file, error))?;
-
-        let cas = certificates(&ca_file)?;
+        let cas = files.cas()?;
         let mut roots = RootCertStore::empty();
-        for (ca, _) in &cas {
-            roots.add(ca.clone()).map_err(|error| TlsError::new(&ca_file, error))?;
+        for (number, ca) in (1..).zip(cas.ders) {
+            let invalid = |why| files.error(CAS, format!("certificate {number} is invalid: {why}"));
+            roots.add(ca).map_err(invalid)?;
         }
-        let ca_validity = issuer_validity(&chain, validity, cas).map_err(|error| {
-            TlsError::new(&chain_file, format!("no CA in ca.crt accepts the certificate ({error})"))
+        let paths = CertificationPath::all(&chain, &roots.roots).map_err(|error| {
+            files.error(CHAIN, format!("no CA in ca.crt accepts the certificate ({error})"))
         })?;
 
-        Self::new(chain, &key, roots, role, validity, ca_validity).map_err(|error| {
+        Self::new(&files, chain.ders, &key, roots, role, paths, cas.periods).map_err(|error| {
             if matches!(error, rustls::Error::InconsistentKeys(_)) {
-                TlsError::new(&key_file, "the key does not match the certificate in tls.crt")
+                files.error(KEY, "the key does not match the certificate in tls.crt")
             } else {
-                TlsError::new(&key_file, error)
+                files.error(KEY, error)
             }
         })
     }
 
     fn new(
+        files: &Files,
         chain: Vec<CertificateDer<'static>>,
         key: &PrivateKeyDer<'static>,
         roots: RootCertStore,
         role: Role,
-        validity: Validity,
-        ca_validity: Validity,
+        paths: Vec<CertificationPath>,
+        ca_periods: Vec<Validity>,
     ) -> Result<Self, rustls::Error> {
         let dialler = ClientConfig::builder_with_provider(crypto())
             .with_protocol_versions(&[&TLS13])?
@@ -382,7 +410,9 @@ impl Configs {
             .with_client_auth_cert(chain.clone(), key.clone_key())?;
         let server =
             ServerConfig::builder_with_provider(crypto()).with_protocol_versions(&[&TLS13])?;
-        let verifier = verifier(roots)?;
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto());
+        let verifier =
+            verifier.build().map_err(|error| rustls::Error::General(error.to_string()))?;
         let mut acceptor = (server.clone().with_client_cert_verifier(verifier.clone()))
             .with_single_cert(chain.clone(), key.clone_key())?;
         // A resumed session skips certificate verification, so it would outlive the certificate.
@@ -390,59 +420,38 @@ impl Configs {
         let mut https = server.with_no_client_auth().with_single_cert(chain, key.clone_key())?;
         https.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
+            files: files.clone(),
             dialler: Arc::new(dialler),
             acceptor: Arc::new(acceptor),
             verifier,
             https: Arc::new(https),
             role,
-            validity,
-            ca_validity,
+            paths,
+            ca_periods,
         })
     }
-}
 
-fn verifier(roots: RootCertStore) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
-    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto());
-    builder.build().map_err(|error| rustls::Error::General(error.to_string()))
-}
+    /// Returns the path that lasts longest, among those that are valid at `now` if there are any.
+    fn path(&self, now: SystemTime) -> &CertificationPath {
+        let best = self.paths.iter().max_by_key(|path| {
+            let is_valid = path.validity.error(now).is_none();
+            (is_valid, path.validity.not_after, self.ca_periods[path.ca].not_after)
+        });
+        best.expect("files without a path do not load")
+    }
 
-/// Returns the validity of the CA that issued `chain`, or of the one that expires last if several
-/// did. The chain is verified as of the start of its `validity`, because it may have expired.
-fn issuer_validity(
-    chain: &[CertificateDer<'_>],
-    validity: Validity,
-    mut cas: Vec<(CertificateDer<'static>, Validity)>,
-) -> Result<Validity, rustls::Error> {
-    let start = validity.not_before.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let start = UnixTime::since_unix_epoch(start);
-    let mut error = CertificateError::UnknownIssuer.into();
-    cas.sort_by_key(|(_, validity)| validity.not_after);
-    for (ca, validity) in cas.into_iter().rev() {
-        let mut roots = RootCertStore::empty();
-        roots.add(ca)?;
-        match verifier(roots)?.verify_client_cert(&chain[0], &chain[1..], start) {
-            Ok(_) => return Ok(validity),
-            Err(rejected) => error = rejected,
+    /// Describes a certificate that waits to replace this one, unless it is an ordinary renewal.
+    fn waiting_problem(&self, waiting: &Self, now: SystemTime) -> Option<String> {
+        let old = self.path(now);
+        let new = waiting.path(now);
+        if let Some(why) = new.error(now) {
+            let error = waiting.files.error(CHAIN, why);
+            return Some(format!("cannot use {error}; the previous certificate stays in use"));
         }
+        if old.ca == new.ca {
+            return None;
+        }
+        let until = format_rfc3339_seconds(old.validity.handover(new.validity));
+        Some(format!("the previous certificate stays in use until {until}; keep its CA trusted"))
     }
-    Err(error)
-}
-
-fn read_pem(path: &Path) -> Result<String, TlsError> {
-    cartwheel_text::read(path).map_err(|error| TlsError::new(path, error))
-}
-
-/// Reads the certificates in a PEM file. There is at least one.
-fn certificates(path: &Path) -> Result<Vec<(CertificateDer<'static>, Validity)>, TlsError> {
-    let mut found = Vec::new();
-    for item in CertificateDer::pem_slice_iter(read_pem(path)?.as_bytes()) {
-        let certificate = item.map_err(|error| TlsError::new(path, error))?;
-        let validity = Validity::parse(&certificate)
-            .map_err(|error| TlsError::new(path, format!("invalid certificate: {error}")))?;
-        found.push((certificate, validity));
-    }
-    if found.is_empty() {
-        return Err(TlsError::new(path, "it contains no certificate"));
-    }
-    Ok(found)
 }

@@ -7,6 +7,8 @@ use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag, tags::TAG_UTCTIME};
 
 /// The longest time before its expiry at which a certificate is due for renewal.
 const MAX_NOTICE: Duration = Duration::from_hours(30 * 24);
+/// The time by which the clock of a peer or a client may be behind.
+const CLOCK_MARGIN: Duration = Duration::from_mins(5);
 
 /// The period in which a certificate is valid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -45,6 +47,19 @@ impl Validity {
             not_before: self.not_before.max(other.not_before),
             not_after: self.not_after.min(other.not_after),
         }
+    }
+
+    /// Returns when to replace this certificate by `new`: after [`CLOCK_MARGIN`], or in the middle
+    /// of a short overlap, because other clocks may also be ahead.
+    pub(super) fn handover(self, new: Self) -> SystemTime {
+        let end = self.not_after.min(new.not_after);
+        let overlap = end.duration_since(new.not_before).unwrap_or_default();
+        new.not_before + CLOCK_MARGIN.min(overlap / 2)
+    }
+
+    /// Returns whether `new` replaces this certificate at `now`.
+    pub(super) fn yields_to(self, new: Self, now: SystemTime) -> bool {
+        self.error(now).is_some() || (self.handover(new)..=new.not_after).contains(&now)
     }
 
     /// Returns why the certificate is invalid at `now`, such as "expired at …", or `None`.
@@ -100,6 +115,16 @@ mod tests {
             assert_eq!(validity.warning(day(first_warning) - second), None);
             let warning = validity.warning(day(first_warning)).expect("a warning");
             assert!(warning.starts_with("expires at 197"), "{warning}");
+        }
+    }
+
+    #[test]
+    fn certificate_is_kept_until_it_expires_or_its_successor_is_valid_on_slower_clocks() {
+        let minute = |number| day(0) + Duration::from_mins(number);
+        let old = Validity { not_before: minute(0), not_after: minute(60) };
+        for (begins, ends, switch) in [(10, 99, 15), (56, 99, 58), (70, 99, 61), (0, 9, 61)] {
+            let new = Validity { not_before: minute(begins), not_after: minute(ends) };
+            assert_eq!((10..).find(|now| old.yields_to(new, minute(*now))), Some(switch));
         }
     }
 

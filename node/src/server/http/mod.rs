@@ -225,20 +225,23 @@ async fn serve_connection(
         serving.await
     };
 
-    tokio::select! {
+    let served = tokio::select! {
         biased;
-        served = served => served?,
+        served = served => served,
         () = watchdog.evicted(memory) => return Err("the client reads too slowly".into()),
         () = caller.disconnect.cancelled() => {
             counter!("cartwheel_slow_readers_closed_total").increment(1);
             return Err("another client needs the memory of an unread response".into());
         }
         () = stalled => return Err("the client has stalled".into()),
-    }
+    };
 
     drop(admission);
-    pages.shutdown.discard_input(stream).await;
-    Ok(())
+    // hyper itself responds to a request that it cannot parse.
+    if served.as_ref().err().is_none_or(hyper::Error::is_parse) {
+        pages.shutdown.close_in_stages(stream).await;
+    }
+    Ok(served?)
 }
 
 /// Dispatches a request with a timeout, because its body may never arrive.

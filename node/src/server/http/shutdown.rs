@@ -29,7 +29,7 @@ use cartwheel_rpc::error_code::ErrorCode;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, copy, sink},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
     sync::watch,
     time::{error::Elapsed, sleep, timeout},
 };
@@ -42,6 +42,10 @@ use crate::sync::{Drain, InFlight};
 const LINGER: Duration = Duration::from_millis(200);
 /// The time that connections get to end once the port is closed. It exceeds [`LINGER`].
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time for which input is discarded after the last response of a connection.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most input that is discarded then.
+const MAX_DISCARDED_BYTES: u64 = 64 << 20;
 
 /// The stages of a shutdown.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -111,16 +115,17 @@ impl Shutdown {
         stages.wait_for(|current| *current >= stage).await.expect("the sender is borrowed");
     }
 
-    /// During a shutdown, discards what a client sends after its last response. Closing a socket
-    /// with unread input resets the connection, which can destroy that response.
-    pub(super) async fn discard_input(&self, mut stream: impl AsyncRead + Unpin) {
-        if !self.admitted.has_begun() {
-            return;
-        }
-        let mut discarded = sink();
+    /// Closes the sending half of a connection, and discards what the client still sends (RFC 9112,
+    /// section 9.6). Closing a socket with unread input resets the connection, so a client that
+    /// reads only after it has sent its body would lose an early response.
+    pub(super) async fn close_in_stages(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+        let discarding = async {
+            stream.shutdown().await?;
+            copy(&mut stream.take(MAX_DISCARDED_BYTES), &mut sink()).await
+        };
         tokio::select! {
             // An error also means that the client has gone.
-            _ = copy(&mut stream, &mut discarded) => {}
+            _ = timeout(DISCARD_TIMEOUT, discarding) => {}
             () = self.linger_after(Stage::Closed) => {}
         }
     }
@@ -160,11 +165,11 @@ impl<'a> Admission<'a> {
         routes: &Router,
         request: Request<Incoming>,
     ) -> Result<Response, !> {
+        let is_received = Arc::new(AtomicBool::new(request.body().is_end_stream()));
         let mut response = match self.shutdown.admitted.enter() {
             None => refusal(),
             Some(in_flight) => {
                 *self.in_flight.lock() = Some(in_flight);
-                let is_received = Arc::new(AtomicBool::new(request.body().is_end_stream()));
                 let request = request.map(|body| Upload { body, is_received: is_received.clone() });
                 let handler = routes.clone().call(request);
                 tokio::select! {
@@ -174,7 +179,8 @@ impl<'a> Admission<'a> {
                 }
             }
         };
-        if self.shutdown.admitted.has_begun() {
+        // hyper closes a connection with an unread body, but would not tell the client.
+        if self.shutdown.admitted.has_begun() || !is_received.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)
@@ -272,6 +278,21 @@ mod tests {
         assert!(response.contains("connection: close"), "{response}");
         drop(client);
         Ok((response, pages.shutdown.close().await))
+    }
+
+    #[tokio::test]
+    async fn early_refusal_reaches_a_client_that_goes_on_sending_up_to_a_limit() -> io::Result<()> {
+        let half = vec![0; MAX_DISCARDED_BYTES as usize / 2];
+        for (length, start) in [("999999999", "HTTP/1.1 404"), ("many", "HTTP/1.1 400")] {
+            let request = format!("PUT /missing HTTP/1.1\r\ncontent-length: {length}\r\n\r\n");
+            let (_pages, mut client) = begin(&request, start).await?;
+            client.write_all(&half).await?;
+            let mut response = String::new();
+            client.read_to_string(&mut response).await?;
+            assert!(response.contains("connection: close"), "{response}");
+            assert!(client.write_all(&half.repeat(4)).await.is_err());
+        }
+        Ok(())
     }
 
     #[tokio::test]

@@ -90,7 +90,10 @@ pub(in crate::runner::args) struct PlatformFlags {
     /// CARTWHEEL_TLS]
     #[arg(long, value_name = "DIR", requires = "against",
         conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
-    pub(in crate::runner::args) tls: Option<PathBuf>,
+    tls: Option<PathBuf>,
+    /// The directory in `CARTWHEEL_TLS`.
+    #[arg(skip)]
+    pub(in crate::runner::args) default_tls: Option<PathBuf>,
     /// TOML file of shell commands that begin and heal faults [default: no faults]
     #[arg(long, value_name = "FILE", requires = "against",
         conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
@@ -103,9 +106,10 @@ impl PlatformFlags {
         Ok(if let Some(path) = self.target {
             Platform::Target(Box::new(Target { file: read_target(&path)?, path }))
         } else if !self.against.is_empty() {
+            let source = if self.tls.is_some() { "--tls" } else { "CARTWHEEL_TLS" };
             Platform::Running(Running {
                 addresses: self.against,
-                tls: self.tls.as_deref().map(read_tls).transpose()?,
+                tls: self.tls.or(self.default_tls).map(|dir| read_tls(&dir, source)).transpose()?,
                 faults: self.faults.as_deref().map(read_faults).transpose()?.unwrap_or_default(),
             })
         } else if let Some(path) = self.hosts {
@@ -132,10 +136,10 @@ fn read_hosts(path: &Path) -> Result<Hosts, BadArguments> {
     })
 }
 
-fn read_tls(dir: &Path) -> Result<Tls, BadArguments> {
-    Tls::read(dir).map_err(|why| {
+fn read_tls(dir: &Path, source: &'static str) -> Result<Tls, BadArguments> {
+    Tls::read(dir).and_then(|tls| tls.check_validity().map(|()| tls)).map_err(|why| {
         let allowed = format!("a directory with tls.crt, tls.key and ca.crt ({why})");
-        BadArguments::field("--tls", dir.display(), allowed)
+        BadArguments::field(source, dir.display(), allowed)
     })
 }
 
