@@ -80,7 +80,7 @@ pub struct BenchArgs {
     /// Exponent of the keys' Zipf distribution; YCSB uses 0.99
     ///
     /// 0 is uniform. With a skew, a cart keeps the latest 50 additions, and each further one also
-    /// removes the oldest. After 4096 removals, a new cart takes its place.
+    /// removes the oldest. After 3072 removals, a new cart takes its place.
     #[arg(long, default_value_t = 0.0, value_name = "EXPONENT", value_parser = parse_skew,
         help_heading = "Workload")]
     pub skew: f64,

@@ -1,8 +1,8 @@
 //! Text that other people and programs wrote.
 //!
-//! Every text file is read through [`Decoder`]. It is UTF-8, or UTF-16 with a byte-order mark, as
-//! PowerShell writes it. Malformed text is an error, because a replacement character could make two
-//! different values equal.
+//! Every text file but PEM is read through [`Decoder`]. It is UTF-8, or UTF-16 with a byte-order
+//! mark, as PowerShell writes it. Malformed text is an error, because a replacement character could
+//! make two different values equal.
 //!
 //! Text on its way to a terminal or a CI log goes through [`printable`].
 

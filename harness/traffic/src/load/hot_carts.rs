@@ -7,8 +7,9 @@ use cartwheel_client::{AddId, new_add_id};
 
 /// The number of a load's additions that a cart keeps. Each further one removes the oldest.
 const KEPT_ADDITIONS: usize = 50;
-/// The number of removals after which a key moves on to a new cart.
-const MAX_REMOVALS: usize = 4_096;
+/// The number of removals after which a key moves on to a new cart. Runs on one cluster share a
+/// key's first cart, whose removals must not reach their limit before the kept additions do.
+const MAX_REMOVALS: usize = 3_072;
 
 /// The carts of the keys that were changed.
 #[derive(Debug, Default)]
