@@ -19,7 +19,7 @@ fn change_below_a_quorum_needs_force_and_makes_the_cluster_unhealthy() {
             (&["member", "remove", "n2"], 1, "needs 2 members for a quorum"),
             (&["bucket", "set", "carts", "-w", "3"], 1, "carts needs 3 members"),
             (&["bucket", "create", "wide", "-n", "5"], 1, "wide needs 3 members"),
-            (&["status"], 1, "too few members for the quorums of catalogue;"),
+            (&["status"], 1, "too few members for the quorums of catalogue\n"),
             (&["bucket", "set", "catalogue", "-w", "2", "--accept-loss"], 0, "done"),
             (&["status"], 0, "healthy: all 2 nodes"),
             (&["member", "leave", "n2", "--force"], 0, "done"),

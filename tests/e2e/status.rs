@@ -3,6 +3,7 @@
 use cartwheel_campaign::cluster_api::Cluster;
 
 use crate::{
+    bootstrap::until,
     cluster::{TestCluster, run},
     command::cartwheel,
     refusals::json,
@@ -37,6 +38,9 @@ fn status_has_one_row_per_node_and_carts_outlive_the_first_node() {
         assert!(code == 1 && said.starts_with("not healthy"), "{code}: {said}");
         assert_eq!(states(&said), [["n1", "unreachable"], ["n2", "up"], ["n3", "up"]]);
         assert!(said.contains("\n\nn1: "), "the reason follows the table: {said}");
+        let headline = "not healthy: no answer from n1; reads and writes work in carts, default, ";
+        assert_eq!(until(&["status", "--node", &nodes], headline), 1);
+        until(&["status", "--node", &nodes], "; requests can fail in catalogue\n");
         cluster.restart(0).await;
         cluster.nodes.ready().await.expect("all nodes answer again");
         cluster.nodes.stop().await;

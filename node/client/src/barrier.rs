@@ -15,6 +15,7 @@ use crate::{
     cuts::cuts,
     members::{Disposition, MemberStatus},
     service::Status,
+    verdict::has_successor,
 };
 
 /// The minimum pause between two polls of the cluster.
@@ -202,13 +203,21 @@ impl Caller {
 /// Returns a sentence for each cut, unreachable node, pending layout change and sign of corruption.
 /// A barrier begins only when there are none.
 pub fn obstacles(reports: &[NodeReport]) -> Vec<String> {
+    let answered = || reports.iter().filter_map(|of| Some((&of.row, of.members.as_ref().ok()?)));
     let mut waits = Vec::new();
     for NodeReport { row, members } in reports {
         let name = &row.name;
         let members = match members {
             Ok(members) => members,
             Err(why) => {
-                waits.push(format!("{name} is unreachable ({why})"));
+                match answered().find(|(_, seen)| has_successor(row, seen)) {
+                    // That report adds a sentence of its own.
+                    Some((_, seen)) if seen.drains(row.node) => {}
+                    Some(_) => {
+                        waits.push(format!("the new {name} has not replaced the former one yet"));
+                    }
+                    None => waits.push(format!("{name} is unreachable ({why})")),
+                }
                 continue;
             }
         };
@@ -239,8 +248,7 @@ pub fn obstacles(reports: &[NodeReport]) -> Vec<String> {
     }
     waits.sort_unstable();
     waits.dedup();
-    let answered = reports.iter().filter_map(|of| Some((&of.row, of.members.as_ref().ok()?)));
-    [cuts(answered), waits].concat()
+    [cuts(answered()), waits].concat()
 }
 
 /// Returns the statuses of a node's shards, or else the outcome of the whole round.

@@ -1,11 +1,10 @@
-//! Cluster health: the status of every node, and the one-line summary that `cartwheel status`
-//! prints.
+//! Cluster health: the status of every node, and the verdict that `cartwheel status` prints.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_protocol::bucket::{Bucket, Spread};
 use cartwheel_rpc::{
-    members::{Disposition, MemberStatus, Members, ShardSeen, ViewSeen},
+    members::{Disposition, MemberStatus, Members, ShardSeen, Standing, ViewSeen},
     service::Status,
 };
 use futures::future::BoxFuture;
@@ -33,6 +32,10 @@ pub struct Verdict {
     /// One line, which starts with `healthy`, or with `not healthy` and the problems found. It
     /// starts with `health unknown` if the only finding is that no advertised address is reachable.
     pub summary: String,
+    /// A short line, which starts like `summary` and says which buckets work, if that is known.
+    pub headline: String,
+    /// The parts of `summary` that `headline` leaves out.
+    pub details: Vec<String>,
 }
 
 /// The number of nodes or buckets that a reason names.
@@ -85,13 +88,20 @@ pub async fn state_of(row: &MemberStatus, how: &ConnectOptions, timeout: Duratio
 pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict {
     let Some(view) = &members.view else {
         let summary = format!("not healthy: {} has no layout yet", members.name);
-        return Verdict { is_healthy: false, summary };
+        let headline = summary.clone();
+        return Verdict { is_healthy: false, summary, headline, details: Vec::new() };
     };
     // A node that stopped before it ever joined has no data, and no command can unlist it.
     let matters = |(row, of): &&(MemberStatus, Answer)| {
         of.is_ok() || row.status != "joining" || row.is_member()
     };
-    let answers: &[_] = &answers.iter().filter(matters).cloned().collect::<Vec<_>>();
+    let mut answers: Vec<_> = answers.iter().filter(matters).cloned().collect();
+    for (row, answer) in &mut answers {
+        if answer.is_err() && has_successor(row, members) {
+            row.name.insert_str(0, "the former ");
+        }
+    }
+    let answers = answers.as_slice();
 
     let named = |is_so: &dyn Fn(u64, &Answer) -> bool| {
         let rows = answers.iter().filter(|(row, of)| is_so(row.node, of)).map(|(row, _)| row);
@@ -123,7 +133,7 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
     reasons.extend(stuck.map(|change| format!("staged change '{}' {}", change.text, change.why)));
     reasons.extend(lost_majority(view, |node| answers_us(node) || members.reports_up(*node)));
 
-    let mut in_progress = Vec::new();
+    let mut in_progress = vec![format!("layout {}", view.layout)];
     in_progress.extend(view.next.map(|next| format!("changing to layout {next}")));
     let drains: Vec<_> = view.draining.iter().map(|node| members.name_of(*node)).collect();
     in_progress.extend((!drains.is_empty()).then(|| format!("{} draining", drains.join(", "))));
@@ -133,15 +143,72 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
         .map(|(_, members)| sum(members, |shard| shard.hints))
         .sum();
     in_progress.extend((pending > 0).then(|| format!("{pending} hints pending")));
-    let is_outside = answers.iter().all(|(row, of)| of.is_err() && members.reports_up(row.node));
-    let health = match answers.len() {
-        1.. if is_outside && reasons.len() == 1 => format!("health unknown: {}", reasons.concat()),
-        _ if !reasons.is_empty() => format!("not healthy: {}", reasons.join("; ")),
-        1 => "healthy: the only node answers".to_owned(),
-        nodes => format!("healthy: all {nodes} nodes answer"),
+
+    let Some(first) = reasons.first() else {
+        let summary = match answers.len() {
+            1 => format!("healthy: the only node answers; {}", in_progress.join("; ")),
+            nodes => format!("healthy: all {nodes} nodes answer; {}", in_progress.join("; ")),
+        };
+        let headline = summary.clone();
+        return Verdict { is_healthy: true, summary, headline, details: Vec::new() };
     };
-    let parts = [health, format!("layout {}", view.layout)].into_iter().chain(in_progress);
-    Verdict { is_healthy: reasons.is_empty(), summary: parts.collect::<Vec<_>>().join("; ") }
+    let is_outside = !answers.is_empty()
+        && answers.iter().all(|(row, of)| of.is_err() && members.reports_up(row.node));
+    let health = if is_outside && reasons.len() == 1 { "health unknown" } else { "not healthy" };
+    let lead = match named(&|_, answer| answer.is_err()) {
+        Some(nodes) => format!("no answer from {nodes}"),
+        // Advice follows the first semicolon.
+        None => first.split_once("; ").map_or(first.as_str(), |(what, _)| what).to_owned(),
+    };
+    let headline = [vec![format!("{health}: {lead}")], availability(view, answers)].concat();
+    let mut details = [reasons, in_progress].concat();
+    let summary = format!("{health}: {}", details.join("; "));
+    details.retain(|detail| *detail != lead);
+    Verdict { is_healthy: false, summary, headline: headline.join("; "), details }
+}
+
+/// Says which buckets work at their default quorums, and which do not, according to the members
+/// that answer. Says nothing if they have not noticed every silent node yet, or if anything but a
+/// missing quorum might make requests fail.
+fn availability(view: &ViewSeen, answers: &[(MemberStatus, Answer)]) -> Vec<String> {
+    let silent = || answers.iter().filter(|(row, of)| of.is_err() && row.is_member());
+    let answered = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let serving: Vec<_> = answered.filter(|(_, seen)| seen.standing == Standing::Member).collect();
+    let is_reliable = |(status, seen): &&(Status, Members)| {
+        silent().all(|(row, _)| status.suspected.contains(&row.node))
+            && sum(seen, |shard| shard.unrepaired) == 0
+    };
+    if serving.is_empty()
+        || !serving.iter().all(is_reliable)
+        || !unavailable_buckets(view).is_empty()
+    {
+        return Vec::new();
+    }
+
+    let mut without_quorum = Vec::new();
+    for problem in serving.iter().flat_map(|(status, _)| &status.problems) {
+        let Some((_, buckets)) = problem.split_once(" quorum for keys of ") else {
+            return Vec::new();
+        };
+        without_quorum.extend(buckets.split(", "));
+    }
+    let buckets = view.buckets.iter().map(|bucket| bucket.name.as_str());
+    let (failing, working): (Vec<_>, Vec<_>) = buckets.partition(|it| without_quorum.contains(it));
+    let working = list(&working).map(|names| format!("reads and writes work in {names}"));
+    let failing = list(&failing).map(|names| format!("requests can fail in {names}"));
+    working.into_iter().chain(failing).collect()
+}
+
+/// Returns whether a newer node of the same name is up, as when a lost disk is being replaced.
+pub(crate) fn has_successor(row: &MemberStatus, members: &Members) -> bool {
+    let votes = |node| members.view.as_ref().is_some_and(|view| view.voters.contains(&node));
+    members.rows.iter().any(|other| {
+        let is_newer = members.drains(row.node) || votes(row.node) && !votes(other.node);
+        other.name == row.name
+            && is_newer
+            && members.reports_up(other.node)
+            && !members.drains(other.node)
+    })
 }
 
 /// Returns advice for the operator if too few members are up to decide on a layout change.
@@ -237,6 +304,7 @@ mod tests {
     use cartwheel_rpc::members::{StagedSeen, ZoneRange};
 
     use super::*;
+    use crate::{admin::NodeReport, barrier::obstacles};
 
     fn cluster() -> Members {
         let row = |node: u64| MemberStatus {
@@ -272,6 +340,10 @@ mod tests {
     }
 
     fn judged_in(members: &Members, change: impl Fn(u64, &mut Answer)) -> String {
+        verdict_in(members, change).summary
+    }
+
+    fn verdict_in(members: &Members, change: impl Fn(u64, &mut Answer)) -> Verdict {
         let answer = |row: &MemberStatus| {
             let status = Status { node: row.node, ..Status::default() };
             let mut answer = Ok((status, members.clone()));
@@ -279,9 +351,44 @@ mod tests {
             answer
         };
         let answers: Vec<_> = members.rows.iter().map(|row| (row.clone(), answer(row))).collect();
-        let Verdict { is_healthy, summary } = verdict(members, &answers);
-        assert_eq!(is_healthy, summary.starts_with("healthy"), "{summary}");
-        summary
+        let verdict = verdict(members, &answers);
+        assert_eq!(verdict.is_healthy, verdict.summary.starts_with("healthy"), "{verdict:?}");
+        verdict
+    }
+
+    #[test]
+    fn headline_claims_no_availability_that_the_members_cannot_confirm() {
+        let members = Members { standing: Standing::Member, ..suspecting(&[5]) };
+        let headline = |suspected: &[u64], problem: &str| {
+            let change = |node, answer: &mut Answer| match (node, answer) {
+                (1..=4, Ok((status, _))) => {
+                    status.suspected = suspected.to_vec();
+                    status.problems = vec![problem.to_owned()];
+                }
+                (_, answer) => *answer = Err("silence".into()),
+            };
+            verdict_in(&members, change).headline
+        };
+        let no_quorum = "no read quorum for keys of default";
+        assert!(headline(&[5], no_quorum).ends_with("work in carts; requests can fail in default"));
+        assert_eq!(headline(&[], no_quorum), "not healthy: no answer from n5");
+        assert_eq!(headline(&[5], "the disk is full"), "not healthy: no answer from n5");
+    }
+
+    #[test]
+    fn replaced_node_is_told_from_its_successor() {
+        let mut members = suspecting(&[3]);
+        members.rows.push(MemberStatus { node: 6, is_suspected: false, ..members.rows[2].clone() });
+        let answer = |node| if node == 3 { Err("gone".to_owned()) } else { Ok(members.clone()) };
+        let report =
+            |row: &MemberStatus| NodeReport { row: row.clone(), members: answer(row.node) };
+        let reports: Vec<_> = members.rows.iter().map(report).collect();
+        assert_eq!(obstacles(&reports), ["the new n3 has not replaced the former one yet"]);
+        let said = judged_in(&members, |node, of| *of = answer(node).and(of.clone()));
+        assert!(said.starts_with("not healthy: no answer from the former n3;"), "{said}");
+
+        members.rows[2].is_suspected = false;
+        assert!(!has_successor(&members.rows[5], &members), "the successor is the newer one");
     }
 
     #[test]

@@ -31,7 +31,8 @@ const COLUMNS: [&str; 7] = ["name", "state", "zone", "address", "hints", "disk",
   cartwheel status --json --node 10.0.0.1:7400,10.0.0.2:7400
 
 The cluster is healthy if every node responds, reaches all others, and can read and write every
-bucket at its default quorums, and nothing needs an operator. A cut link is named after 5 s. The
+bucket at its default quorums, and nothing needs an operator. Otherwise the first line says which
+buckets work, if that is known, and the reasons follow the table. A cut link is named after 5 s. The
 second line says which losses a write survives at its bucket's default W. Older writes have the same
 protection once `cartwheel wait` has succeeded.
 
@@ -52,7 +53,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         let client = args.target.connect().await?;
         client.states(args.target.timeout).await.map_err(failure)
     })?;
-    let Verdict { is_healthy, summary } = verdict(&members, &answers);
+    let Verdict { is_healthy, summary, headline, details } = verdict(&members, &answers);
     let survives = survival(&members, &answers);
     let warning = members.view.as_ref().and_then(shortage);
     if args.target.json {
@@ -60,10 +61,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         output::json(&json!({ "healthy": is_healthy, "summary": summary, "survives": survives,
             "warning": warning, "nodes": nodes }))?;
     } else {
-        output::line(summary);
+        output::line(headline);
         output::line(survives);
         warning.iter().for_each(output::warning);
         output::table(COLUMNS, answers.iter().map(|(row, answer)| cells(&members, row, answer)));
+        if !details.is_empty() {
+            output::line(format!("\n{}", details.join("\n")));
+        }
         if args.verbose {
             print_details(&members, &answers);
         } else {
