@@ -287,9 +287,12 @@ async fn set_split(
 /// connection, preferably one that is not cut off. It keeps its host, which the node checks.
 async fn forward(State(page): State<Page>, request: Request) -> Result<Response, Rejection> {
     let faults = page.faults.now().nodes.clone();
-    let mut nodes = match request.headers().get(NODE_HEADER) {
-        Some(name) => vec![page.node(&String::from_utf8_lossy(name.as_bytes()))?],
-        None => page.nodes.values().copied().collect(),
+    let (mut nodes, silence) = match request.headers().get(NODE_HEADER) {
+        Some(name) => {
+            let name = String::from_utf8_lossy(name.as_bytes());
+            (vec![page.node(&name)?], format!("{name} does not answer\n"))
+        }
+        None => (page.nodes.values().copied().collect(), "no node answers\n".to_owned()),
     };
     nodes.retain(|(node, _)| matches!(faults.get(node), None | Some(NodeAction::CutOff)));
     nodes.sort_by_key(|(node, _)| faults.contains_key(node));
@@ -302,7 +305,7 @@ async fn forward(State(page): State<Page>, request: Request) -> Result<Response,
             Err(error) => Err((StatusCode::BAD_GATEWAY, error.to_string())),
         };
     }
-    Err((StatusCode::SERVICE_UNAVAILABLE, "no node answers\n".to_owned()))
+    Err((StatusCode::SERVICE_UNAVAILABLE, silence))
 }
 
 async fn ask(

@@ -124,9 +124,10 @@ function showStaleness() {
 }
 
 function showVerdict() {
-  let verdict = cluster?.verdict ?? "Connecting…";
+  let verdict = cluster?.headline ?? "Connecting…";
   // A node's own verdict calls those that it cannot reach silent.
   const cuts = [];
+  const stopped = Object.keys(faults).filter(isStopped);
   if (split) cuts.push(`split: ${split.map(side => side.join(", ")).join(" cannot reach ")}`);
   if (cutOffNodes().length) cuts.push(`cut off from the others: ${cutOffNodes().join(", ")}`);
   if (cuts.length && cluster) {
@@ -134,16 +135,22 @@ function showVerdict() {
     if (foreignNodes().length) cuts.push(`still reachable by all: ${foreignNodes().join(", ")}`);
     if (down.length) cuts.push(`no answer from ${down.join(", ")}`);
     verdict = cuts.join("; ");
-  } else if (verdict.startsWith("healthy") && Object.keys(faults).some(isStopped)) {
-    verdict = `no answer from ${Object.keys(faults).filter(isStopped).join(", ")}`;
+  } else if (stopped.length) {
+    const isOutdated = cluster?.nodes.some(node => isStopped(node.name) && !node.why);
+    verdict = `${isOutdated ? `no answer from ${stopped.join(", ")}` : verdict}. Press Heal all.`;
   }
-  if (isStale(clusterAge)) verdict = NO_ANSWER;
+  if (isStale(clusterAge)) verdict = clusterAge.refusal ?? NO_ANSWER;
   const names = [...Object.keys(faults), ...foreignNodes()];
   if (names.length && names.every(name => faults[name] === "kill")) {
     verdict = "All nodes are killed. Press Heal all to restart them.";
   }
   byId("verdict").className = verdict.startsWith("healthy") ? "good" : "bad";
   show(byId("verdict"), new Text(verdict));
+
+  // The details advise an operator. Under `cartwheel dev` the remedy is a button.
+  const details = devAge.answeredAt || isStale(clusterAge) ? [] : cluster?.details ?? [];
+  byId("details").hidden = !details.length;
+  show(byId("details"), ...details.map(detail => html("li", {}, detail)));
 }
 
 // The ring
@@ -367,20 +374,22 @@ function currentCopies({ found }) {
     ? { name: copy.name, is_owner: copy.is_owner, why: "no answer" } : copy);
 }
 
+/** Returns the nodes whose copy of a key is unknown. Any node may have one, as a fallback. */
+function unreadNodes({ found }) {
+  return [...new Set([...found.unread, ...Object.keys(faults).filter(isStopped)])].sort();
+}
+
 function showCopies() {
   const copies = currentCopies(lookup);
-  const note = html("p", { class: "note" }, summarize(copies));
+  const note = html("p", { class: "note" }, summarize(copies, unreadNodes(lookup)));
   show(byId("copies"), replicaTable(lookup, copies), note);
 }
 
-function summarize(copies) {
+function summarize(copies, unread) {
   const owners = copies.filter(copy => copy.is_owner);
-  const silent = owners.filter(copy => copy.why).map(copy => copy.name);
-  const sentences = [];
-  if (silent.length) sentences.push(`${silent.join(", ")} cannot be read.`);
+  const sentences = unread.length ? [`${unread.join(", ")} cannot be read.`] : [];
   if (!copies.some(copy => copy.clock?.length || copy.content?.length)) {
-    if (!silent.length) return "No replica stores this key.";
-    if (silent.length < owners.length) sentences.push("The other owners do not store this key.");
+    return sentences[0] ?? "No replica stores this key.";
   }
   if (new Set(owners.map(copy => copy.digest).filter(Boolean)).size > 1) {
     sentences.push("The owners differ until handoff, read repair or anti-entropy updates them.");
@@ -402,7 +411,7 @@ function sides() {
 
 function showStory() {
   const copyOf = name => currentCopies(story).find(copy => copy.name === name)
-    ?? { name, why: isDown(name) && "no answer" };
+    ?? { name, why: (isDown(name) || unreadNodes(story).includes(name)) && "no answer" };
   const [left, right] = sides().map(side => side.map(copyOf));
   const { next, text } = narrate(joinClocks(left), joinClocks(right));
   const box = copies => html("div", { class: "scroll" }, replicaTable(story, copies));
@@ -441,16 +450,18 @@ function narrate(left, right) {
     return { next: split && "join", text: [html("b", {}, "This cluster cannot be split. "),
       `cartwheel dev did not start ${foreignNodes().join(", ")}, so it cannot cut those links.`] };
   }
+  const unread = unreadNodes(story);
   if (split) {
-    // Nodes that do not answer take their clocks with them, but the versions stay concurrent.
-    const isComplete = currentCopies(story).every(copy => copy.clock);
-    if (isLeftAhead && isRightAhead) story.diverged = [left, right];
-    else if (isComplete) story.diverged = null;
-    if (story.diverged) {
+    if (isLeftAhead && isRightAhead) {
+      story.diverged = [left, right];
       return { next: "join", text: [html("b", {}, "The clocks are concurrent. "), "Neither ",
-        clock(story.diverged[0]), " nor ", clock(story.diverged[1]),
-        " includes the other, so a merge must keep both."] };
+        clock(left), " nor ", clock(right), " includes the other, so a merge must keep both."] };
     }
+    if (unread.length) {
+      return { text: [html("b", {}, "The sides cannot be compared. "),
+        `${unread.join(", ")} cannot be read.`] };
+    }
+    story.diverged = null;
     if (!isLeftAhead && !isRightAhead) {
       const { w } = cluster.ring.buckets.find(bucket => bucket.name === story.bucket);
       const writes = split.every(side => workingNodes(side).length >= w)
@@ -462,18 +473,24 @@ function narrate(left, right) {
     return { next, text: [html("b", {}, `The ${ahead} side is ahead. `), "Its clock ",
       clock(isLeftAhead ? left : right), " counts the writes that each node has coordinated."] };
   }
+
+  const copies = currentCopies(story);
+  const owners = copies.filter(copy => copy.is_owner);
+  const missing = [...new Set([...unread, ...cutOffNodes()])];
+  const hasBoth = copy => story.diverged?.every(side => descends(copy.clock ?? [], side));
+  const isMerged = owners.every(hasBoth);
+  // No merge is to come if all copies agree on other clocks, as those of a new cluster do.
+  const isSettled = !missing.length && copies.every(copy => copy.digest === copies[0].digest);
+  if (isSettled && !isMerged) story.diverged = null;
   if (!story.diverged) {
     return { next: "split", text: ["These are the replicas of the cart ", html("b", {}, story.key),
       ". Follow the four steps to make them diverge and merge, as in the Dynamo paper."] };
   }
-  const owners = story.found.copies.filter(copy => copy.is_owner);
-  const missing = owners.filter(copy => copy.why || faults[copy.name]).map(copy => copy.name);
-  if (missing.length) {
+  if (!isMerged && missing.length) {
     return { text: [html("b", {}, "The merge cannot be confirmed. "),
-      `It needs every owner, and these are down or cut off: ${missing.join(", ")}.`] };
+      `These nodes are down or cut off: ${missing.join(", ")}.`] };
   }
-  const hasBoth = copy => story.diverged.every(side => descends(copy.clock ?? [], side));
-  if (!owners.every(hasBoth)) {
+  if (!isMerged) {
     return { text: [html("b", {}, "Merging… "), "The nodes reconnect and hand off their hints."] };
   }
   return { next: "split", text: [html("b", { class: "good" }, "Merged, and nothing was lost. "),
@@ -514,7 +531,7 @@ function showCharts() {
   const readsAndWrites = measure =>
     [[`read${measure}`, "reads", "accent"], [`write${measure}`, "writes", "good"]];
   show(byId("charts"),
-    chart("Hints awaiting handoff", [["hints", "hints", "hint"]]),
+    chart("Hints on nodes that answer", [["hints", "hints", "hint"]]),
     chart("Requests per second", readsAndWrites("Rate")),
     chart("Worst p95 latency, ms", readsAndWrites("Latency")));
 }
@@ -598,11 +615,14 @@ function showShopper({ is_shopping, additions }) {
 /** Returns the header that makes `cartwheel dev` forward a request to `node`, if there is one. */
 const via = node => node ? { "cartwheel-dev-node": node } : {};
 
+/** Like `fetch`, which would refuse a relative path if the page's address includes a token. */
+const send = (path, options) => fetch(location.origin + path, options);
+
 /** Returns the status and the JSON body of a GET. The status is 0 if there was no response. */
 async function get(path, node, signal) {
   const signals = [AbortSignal.timeout(POLL_TIMEOUT_MS), ...signal ? [signal] : []];
   try {
-    const response = await fetch(path, { headers: via(node), signal: AbortSignal.any(signals) });
+    const response = await send(path, { headers: via(node), signal: AbortSignal.any(signals) });
     return { status: response.status, body: isJson(response) ? await response.json() : null };
   } catch {
     return { status: 0, body: null };
@@ -632,16 +652,18 @@ async function getFromAllSides(path, field) {
   for (const node of good.flatMap(({ body }) => body[field])) {
     if (!node.why || !byName.has(node.name)) byName.set(node.name, node);
   }
-  return { status: 200, body: { ...good[0].body, [field]: [...byName.values()] } };
+  const unread = good[0].body.unread
+    ?.filter(name => good.every(({ body }) => body.unread.includes(name)));
+  return { status: 200, body: { ...good[0].body, [field]: [...byName.values()], unread } };
 }
 
-/** Sends a change to `cartwheel dev` or to a node, and shows its effect or its error. */
+/** Sends a change, and shows its effect or its error. Returns whether it succeeded. */
 async function control(path, value, method = "PUT", node = null) {
   const headers = { "content-type": "application/json", ...via(node) };
   const signal = AbortSignal.timeout(CHANGE_TIMEOUT_MS);
   let problem = "";
   try {
-    const response = await fetch(path, { method, headers, signal, body: JSON.stringify(value) });
+    const response = await send(path, { method, headers, signal, body: JSON.stringify(value) });
     // The nodes describe an error in JSON, and `cartwheel dev` in plain text.
     if (!response.ok) {
       problem = isJson(response) ? (await response.json()).error : await response.text();
@@ -652,8 +674,8 @@ async function control(path, value, method = "PUT", node = null) {
   }
   byId("problem").hidden = !problem;
   byId("problem").textContent = problem;
-  await updateDev();
-  await Promise.all([updateStory(), updateLookup()]);
+  updateDev().then(() => Promise.all([updateStory(), updateLookup()]));
+  return !problem;
 }
 
 function addItem({ bucket, key }, sku, node) {
@@ -674,7 +696,9 @@ async function updateDev() {
   faults = Object.fromEntries(Object.entries(body.faults).filter(isListed));
   const halves = [true, false]
     .map(isLeft => Object.keys(faults).filter(name => body.split.includes(name) === isLeft));
+  const wasSplit = Boolean(split);
   split = halves.every(side => side.length) ? halves : null;
+  if (split && !wasSplit) story.diverged = null;
   if (JSON.stringify([faults, split]) !== before) {
     polls.abort();
     polls = new AbortController();
@@ -691,6 +715,7 @@ async function updateDev() {
 async function updateCluster() {
   const { status, body } = await getFromAllSides("/v1/status", "nodes");
   noteAnswer(clusterAge, status === 200 && Boolean(body));
+  clusterAge.refusal = status < 500 ? body?.error : null;
   if (!clusterAge.hasFailed) {
     cluster = body;
     addSample();
@@ -761,7 +786,8 @@ function showBuckets() {
 function showCluster() {
   showStaleness();
   showNodes();
-  byId("add-item").disabled = !(cluster && lookup?.found && isCart(lookup));
+  const isShown = lookup?.bucket === byId("bucket").value && lookup.key === byId("key").value;
+  byId("add-item").disabled = !(cluster && isShown && lookup.found && isCart(lookup));
   if (!cluster) return;
   showRing();
   showCharts();
@@ -780,12 +806,14 @@ byId("add-left").addEventListener("click", () => addOnSide(0, "milk"));
 byId("add-right").addEventListener("click", () => addOnSide(1, "tea"));
 byId("join").addEventListener("click", () => control("/dev/split", []));
 byId("heal-all").addEventListener("click", () => control("/dev/faults", undefined, "DELETE"));
-byId("add").addEventListener("submit", event => {
+byId("add").addEventListener("submit", async event => {
   event.preventDefault();
-  addItem(lookup, byId("sku").value, byId("via").value);
+  const sku = byId("sku").value;
   // The field is required, so a double click adds only one item.
   byId("sku").value = "";
+  if (!await addItem(lookup, sku, byId("via").value)) byId("sku").value ||= sku;
 });
+byId("find").addEventListener("input", showCluster);
 byId("find").addEventListener("submit", event => {
   event.preventDefault();
   const [bucket, key] = [byId("bucket").value, byId("key").value];

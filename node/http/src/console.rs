@@ -95,6 +95,8 @@ pub(crate) async fn status(
     Ok(Answer(json!({
         "healthy": verdict.is_healthy,
         "verdict": verdict.summary,
+        "headline": verdict.headline,
+        "details": verdict.details,
         "ring": ring_json(&ring),
         "nodes": answers.iter().map(node).collect::<Vec<_>>(),
     })))
@@ -117,6 +119,7 @@ fn ring_json(directory: &Directory) -> Json {
 }
 
 /// Returns the replicas of a key: each owner's in preference order, then the fallbacks' hints.
+/// `unread` names the members that could not be read, each of which may have a replica too.
 pub(crate) async fn copies(
     State(api): State<Arc<Api>>,
     Extension(grant): Authenticated,
@@ -140,19 +143,21 @@ pub(crate) async fn copies(
         let options = Options::bucket(bucket.as_str()).with_timeout(NODE_TIMEOUT);
         let options = options.at(Target::Only(node.id));
         let replica = read_replica(client, &key, is_cart, options).await;
-        let is_owner = owners.contains(&node);
-        let is_listed = is_owner || replica.as_ref().is_ok_and(|replica| replica.is_stored);
-        is_listed.then_some((&node.name, is_owner, replica))
+        (&node.name, owners.contains(&node), replica)
     });
 
-    let (copies, writers) = join(join_all(copies), writers(client, &ring)).await;
-    let copies = copies.into_iter().flatten().map(|(name, is_owner, replica)| {
+    let (mut copies, writers) = join(join_all(copies), writers(client, &ring)).await;
+    let failed = copies.iter().filter(|(.., replica)| replica.is_err());
+    let unread: Vec<_> = failed.map(|(name, ..)| *name).collect();
+    copies.retain(|(_, is_owner, of)| *is_owner || of.as_ref().is_ok_and(|of| of.is_stored));
+    let copies = copies.into_iter().map(|(name, is_owner, replica)| {
         let mut copy = describe(replica, &writers);
         copy["name"] = json!(name);
         copy["is_owner"] = is_owner.into();
         copy
     });
-    Ok(ReadAnswer(json!({ "partition": partition, "copies": Vec::from_iter(copies) })))
+    let copies = Vec::from_iter(copies);
+    Ok(ReadAnswer(json!({ "partition": partition, "copies": copies, "unread": unread })))
 }
 
 /// Returns the member of each incarnation that a reachable member knows.

@@ -61,11 +61,12 @@ async function add(sku, node) {
 const buttonPlaces = () => page.locator("#nodes button, #story button").evaluateAll(buttons =>
   buttons.map(it => it.getBoundingClientRect()).map(({ x, y }) => [x, Math.round(y + scrollY)]));
 
-async function tableOfNodesIsLegibleAtEveryWidth() {
+async function verdictAndNodesAreLegibleAtEveryWidth() {
   for (const width of [1216, 980, 660, 390]) {
     await page.setViewportSize({ width, height: 800 });
-    const clipped = await page.locator("#nodes td").evaluateAll(cells =>
-      cells.filter(cell => cell.scrollWidth > cell.clientWidth).map(cell => cell.textContent));
+    const clipped = await page.locator("#verdict, #nodes td").evaluateAll(cells => cells
+      .filter(cell => cell.scrollWidth > cell.clientWidth || cell.scrollHeight > cell.clientHeight)
+      .map(cell => cell.textContent));
     assert.deepEqual(clipped, [], `at ${width} px`);
   }
 }
@@ -78,6 +79,36 @@ async function anyCartCanBeFilled() {
   await add("<b>jam</b>", "");
   await see("All replicas are identical.");
   assert.equal(await page.locator("#copies").getByText("1 × <b>jam</b>").count(), 3);
+}
+
+async function additionGoesOnlyToTheShownCartAndCanBeRetried() {
+  await page.getByLabel("Key").fill("hinted");
+  assert(await button("Add to this cart").isDisabled(), "another cart is shown");
+  await press("Look up");
+  await inject("n3", "kill");
+  await page.getByLabel("Product").fill("figs");
+  await page.getByLabel("Through").selectOption("n3");
+  await press("Add to this cart");
+  await see("n3 does not answer");
+  assert.equal(await page.getByLabel("Product").inputValue(), "figs");
+  await healAll();
+}
+
+async function verdictIsWholeAndSilentFallbacksMayHaveHints() {
+  const owners = await ownersOf("hinted");
+  const fallbacks = NODES.filter(node => !owners.includes(node));
+  for (const owner of owners) await inject(owner, "kill");
+  await see(/reads and writes work in carts.*can fail in catalogue.* Press Heal all\.$/);
+  await verdictAndNodesAreLegibleAtEveryWidth();
+  assert.doesNotMatch(await page.locator("body").innerText(), /recovery/);
+
+  await add("figs", fallbacks[0]);
+  for (const fallback of fallbacks) await inject(fallback, "kill");
+  for (const owner of owners) await inject(owner, "heal");
+  await page.locator("#copies").getByText("nothing").nth(2).waitFor();
+  const note = `${fallbacks.join(", ")} cannot be read.`;
+  await page.locator("#copies").getByText(note, { exact: true }).waitFor();
+  await healAll();
 }
 
 async function copyOfAPausedOwnerIsNotCurrent() {
@@ -130,17 +161,46 @@ async function cutOffNodesAnswerButAreNotConnected() {
   await healAll();
 }
 
-async function mergeIsNotClaimedWithoutOwners() {
-  const owners = await ownersOf("ann");
+async function divergeInASplit() {
   await press("Split the network");
   await see("The network is split.");
   await press("Add milk on the left");
   await see("The left side is ahead.");
   await press("Add tea on the right");
   await see("The clocks are concurrent.");
+}
+
+async function storyComparesNeitherSilentSidesNorEarlierRuns() {
+  await divergeInASplit();
+  const right = await page.locator("#sides table").last().locator(".name").allInnerTexts();
+  for (const node of right) await inject(node, "kill");
+  await see(`The sides cannot be compared. ${right.join(", ")} cannot be read.`);
+  await healAll();
+  await see("Merged, and nothing was lost.");
+
+  const [owner] = await ownersOf("ann");
+  await inject(owner, "kill");
+  await press("Split the network");
+  await see(`The sides cannot be compared. ${owner} cannot be read.`);
+  await press("Heal the network");
+  await see("Follow the four steps");
+  await healAll();
+}
+
+async function mergeIsNotClaimedWithoutOwners() {
+  const owners = await ownersOf("ann");
+  await divergeInASplit();
   for (const owner of owners) await inject(owner, "kill");
   await press("Heal the network");
   await see("The merge cannot be confirmed.");
+}
+
+async function storyStartsAgainInANewCluster() {
+  // A new cluster answers as this one does for a cart that was never written.
+  await page.route("**/carts/ann", route => route.continue({ url: `${url}/v1/copies/carts/new` }));
+  await healAll();
+  await see("Follow the four steps");
+  await page.unrouteAll({ behavior: "ignoreErrors" });
 }
 
 async function deadClusterIsHealedAfterAReload() {
@@ -198,13 +258,17 @@ try {
   await see(/^healthy/);
   await see("← connected →");
   for (const test of [
-    tableOfNodesIsLegibleAtEveryWidth,
+    verdictAndNodesAreLegibleAtEveryWidth,
     anyCartCanBeFilled,
     copyOfAPausedOwnerIsNotCurrent,
+    additionGoesOnlyToTheShownCartAndCanBeRetried,
+    verdictIsWholeAndSilentFallbacksMayHaveHints,
     nodeThatIsPausedInMidRequestFreezesNothing,
     unansweredRequestsTimeOutAndTheirDataLooksStale,
     cutOffNodesAnswerButAreNotConnected,
+    storyComparesNeitherSilentSidesNorEarlierRuns,
     mergeIsNotClaimedWithoutOwners,
+    storyStartsAgainInANewCluster,
     deadClusterIsHealedAfterAReload,
     primesSurviveAReload,
     joinedNodeIsShownAndNotSplit,
