@@ -51,6 +51,16 @@ fn every_checker_reads_a_byte_order_mark_and_utf16() {
 }
 
 #[test]
+fn control_character_in_a_string_hides_no_violation() {
+    let controls = String::from_iter('\0'..' ');
+    let history = format!(
+        r#"{{:process 0 :type :invoke :f :add :value 1}} {{:process 0 :type :ok :f :add :value 1}}
+        {{:process 0 :type :ok :f :read :value [] :reply "{controls}"}}"#
+    );
+    assert_eq!(results(history, &["--checker", "set"])["valid?"], false);
+}
+
+#[test]
 fn file_that_is_not_text_is_called_so() {
     let gzip = b"\x1f\x8b\x08\x00".to_vec();
     let latin1 = [CARTS.as_bytes(), b"{\"caf\xe9\": 1}\n"].concat();
@@ -67,9 +77,16 @@ fn directory_stands_for_its_history() {
     let (code, said) = check(dir.path(), &[]);
     assert!(code == 254 && said.contains("history.jsonl: no such file"), "{said}");
 
-    let history = dir.path().join("history.jsonl");
-    fs::write(&history, CARTS).expect("a history");
-    assert_eq!(check(dir.path(), &[]), check(&history, &[]));
+    for name in ["history.edn", "history.jsonl"] {
+        let history = dir.path().join(name);
+        fs::write(&history, "").expect("a history");
+        assert_eq!(check(dir.path(), &[]), check(&history, &[]));
+    }
+
+    let table = dir.path().join("history.txt");
+    fs::write(&table, "0\t:invoke\t:read\tnil\n").expect("Jepsen's table");
+    let (code, said) = check(&table, &[]);
+    assert!(code == 254 && said.contains("check its history.edn"), "{said}");
 }
 
 #[test]

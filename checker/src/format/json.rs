@@ -3,7 +3,12 @@
 //! The caller chooses the type of the event's `value`, which is deserialized in the same pass as
 //! the other keys.
 
-use std::{borrow::Cow, fmt, io::BufRead, marker::PhantomData};
+use std::{
+    borrow::Cow,
+    fmt,
+    io::{self, BufRead, Read},
+    marker::PhantomData,
+};
 
 use serde::{
     Deserialize,
@@ -11,7 +16,13 @@ use serde::{
 };
 
 use crate::{
-    format::{draft::Draft, error::ReadError, key_field::KeyField, limits, source::Source},
+    format::{
+        draft::Draft,
+        error::ReadError,
+        key_field::KeyField,
+        limits::{self, COLLECTION_VALUES, MAX_VALUES},
+        source::Source,
+    },
     history::{Event, EventType, Value},
 };
 
@@ -46,6 +57,15 @@ pub(crate) fn parse<'a, V: EventValue<'a>>(
 ) -> Result<(Draft<'a>, V), String> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let line = std::str::from_utf8(line).map_err(|_| "not UTF-8".to_owned())?;
+    // A collection takes two bytes, so a shorter line is within the limit.
+    if line.len() > 2 * MAX_VALUES / COLLECTION_VALUES {
+        let mut counter = ValueCounter::default();
+        line.bytes().for_each(|byte| counter.observe(byte));
+        if counter.values > MAX_VALUES {
+            return Err(limits::too_many_values());
+        }
+    }
+
     let mut event = Draft::new(position);
     let value = match read(line, &mut event, Keys::Typed) {
         Ok(Some(value)) => return Ok((event, value)),
@@ -104,8 +124,8 @@ impl<R: BufRead> Array<R> {
 
         let mut event = Draft::new(self.position);
         let visitor = EventVisitor { event: &mut event, keys: Keys::Any, value: PhantomData };
-        let value =
-            serde_json::Deserializer::from_reader(&mut self.source).deserialize_map(visitor);
+        let element = Element { source: &mut self.source, counter: ValueCounter::default() };
+        let value = serde_json::Deserializer::from_reader(element).deserialize_map(visitor);
         let event = match value {
             Ok(value) => event.into_event(value.unwrap_or_default()),
             Err(error) if error.is_io() => return Err(ReadError::Io(error.into())),
@@ -136,6 +156,60 @@ impl<R: BufRead> Array<R> {
 
     fn malformed(&self, reason: String) -> ReadError {
         ReadError::Malformed { line: self.source.line, reason }
+    }
+}
+
+/// Reads an element of an array byte by byte, so that its parser consumes nothing beyond it.
+struct Element<'a, R> {
+    source: &'a mut Source<R>,
+    counter: ValueCounter,
+}
+
+impl<R: BufRead> Read for Element<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(first) = buffer.first_mut() else { return Ok(0) };
+        let Some(byte) = self.source.next_if(|_| true)? else { return Ok(0) };
+        self.counter.observe(byte);
+        if self.counter.values > MAX_VALUES {
+            let why = limits::too_many_values();
+            return Err(io::Error::other(format!("line {}: {why}", self.source.line)));
+        }
+        *first = byte;
+        Ok(1)
+    }
+}
+
+/// Counts the values of a JSON text as [`MAX_VALUES`] does, before a parser allocates them.
+#[derive(Default)]
+struct ValueCounter {
+    values: usize,
+    place: Place,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Place {
+    #[default]
+    Between,
+    Scalar,
+    String,
+    Escape,
+}
+
+impl ValueCounter {
+    #[inline]
+    fn observe(&mut self, byte: u8) {
+        let (place, values) = match (self.place, byte) {
+            (Place::String, b'\\') => (Place::Escape, 0),
+            (Place::String, b'"') => (Place::Between, 0),
+            (Place::String | Place::Escape, _) => (Place::String, 0),
+            (_, b'"') => (Place::String, 1),
+            (_, b'[' | b'{') => (Place::Between, COLLECTION_VALUES),
+            (_, b']' | b'}' | b',' | b':' | ..=b' ') => (Place::Between, 0),
+            (Place::Between, _) => (Place::Scalar, 1),
+            (Place::Scalar, _) => (Place::Scalar, 0),
+        };
+        self.place = place;
+        self.values += values;
     }
 }
 

@@ -7,6 +7,17 @@ pub const MAX_EVENT_BYTES: usize = 64 << 20;
 pub const MAX_DEPTH: usize = 127;
 /// The maximum number of an event's fields.
 pub const MAX_FIELDS: usize = 1_000;
+/// The maximum number of an event's values, including keys. They take about 100 MiB at most.
+pub const MAX_VALUES: usize = 2_000_000;
+/// The number of values that a collection counts as, beside its elements.
+pub const COLLECTION_VALUES: usize = 16;
+
+pub(super) fn too_many_values() -> String {
+    format!(
+        "the event has more than the limit of {MAX_VALUES} values, where a collection counts as \
+         {COLLECTION_VALUES}"
+    )
+}
 
 pub(super) fn too_long() -> String {
     format!("the event is longer than the limit of {} MiB", MAX_EVENT_BYTES >> 20)

@@ -11,6 +11,7 @@ pub(crate) mod json;
 pub(crate) mod key_field;
 pub mod limits;
 pub(crate) mod lines;
+mod origin;
 mod source;
 mod version;
 
@@ -22,7 +23,7 @@ use std::{
 
 pub(crate) use self::error::at_event;
 pub use self::{edn::write_edn, error::ReadError};
-use self::{key_field::KeyField, lines::Lines};
+use self::{key_field::KeyField, lines::Lines, origin::Origin};
 use crate::history::Event;
 
 /// The size of each buffer between a file and its parser.
@@ -131,9 +132,13 @@ fn until_error<P: 'static>(
     next: fn(&mut P) -> Result<Option<Event>, ReadError>,
 ) -> Events {
     let mut parser = Some(parser);
+    let mut origin = Origin::default();
     Box::new(std::iter::from_fn(move || {
-        let event = next(parser.as_mut()?).transpose();
-        parser.take_if(|_| !matches!(event, Some(Ok(_))));
+        let mut event = next(parser.as_mut()?).transpose();
+        match &mut event {
+            Some(Ok(event)) => origin.shift(event),
+            Some(Err(_)) | None => parser = None,
+        }
         event
     }))
 }

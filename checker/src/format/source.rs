@@ -1,6 +1,6 @@
 //! The input of all parsers.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Read as _};
 
 use super::limits::{self, MAX_EVENT_BYTES};
 
@@ -25,6 +25,7 @@ impl<R: BufRead> Source<R> {
     }
 
     /// Returns the next byte without consuming it; `None` at the end of the file.
+    #[inline]
     pub(crate) fn peek(&mut self) -> io::Result<Option<u8>> {
         match self.reader.fill_buf() {
             Ok(buffer) => Ok(buffer.first().copied()),
@@ -33,6 +34,7 @@ impl<R: BufRead> Source<R> {
     }
 
     /// Consumes and returns the next byte if it is `wanted`.
+    #[inline]
     pub(crate) fn next_if(&mut self, wanted: impl Fn(u8) -> bool) -> io::Result<Option<u8>> {
         let Some(byte) = self.peek()?.filter(|byte| wanted(*byte)) else { return Ok(None) };
         self.reader.consume(1);
@@ -54,6 +56,7 @@ impl<R: BufRead> Source<R> {
         Ok(length > 0)
     }
 
+    #[inline]
     fn count(&mut self, bytes: usize, ends_line: bool) -> io::Result<()> {
         self.event_bytes += bytes;
         if self.event_bytes > MAX_EVENT_BYTES {
@@ -66,15 +69,5 @@ impl<R: BufRead> Source<R> {
     /// Adds the line to an error of the reader, which may have read ahead.
     fn locate(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("line {} or later: {error}", self.line))
-    }
-}
-
-/// Reads one byte at a time, so that a parser consumes nothing beyond its event.
-impl<R: BufRead> Read for Source<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(first) = buffer.first_mut() else { return Ok(0) };
-        let Some(byte) = self.next_if(|_| true)? else { return Ok(0) };
-        *first = byte;
-        Ok(1)
     }
 }

@@ -45,6 +45,7 @@ pub enum Value {
 }
 
 /// An `f64` with a total order (`f64::total_cmp`), so that values can be set elements and map keys.
+/// It is never `-0.0`, which Clojure takes for equal to `0.0`.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Float(u64);
 
@@ -57,7 +58,7 @@ impl Float {
 
 impl From<f64> for Float {
     fn from(number: f64) -> Self {
-        Self(number.to_bits())
+        Self(if number == 0.0 { 0 } else { number.to_bits() })
     }
 }
 

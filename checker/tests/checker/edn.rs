@@ -19,7 +19,10 @@ fn every_form_that_clojure_prints_is_read() {
             "[9223372036854775808 9223372036854775809N]",
             "[9223372036854775808N 9223372036854775809N]",
         ),
-        ("[0.5M 1E+3M -1/2 1.0E10 2.]", "[0.5M 1E+3M -1/2 10000000000.0 2.0]"),
+        ("[0.5M 1E+3M -1/2 1.0E10 2.]", "[0.5M 1000M -1/2 10000000000.0 2.0]"),
+        ("[5.00M 0.05e2M -50E-1M 5.M -0.00M 0E+9M -0.0]", "[5M 5M -5M 5M 0M 0M 0.0]"),
+        ("[1.0000000000000000010M 10E+399M]", "[1000000000000000001E-18M 1E400M]"),
+        (r#"#uuid "00AB""#, r#"#uuid "00ab""#),
         ("[##Inf ##-Inf ##NaN]", "[##Inf ##-Inf ##NaN]"),
         (r#""caf\u00e9 \ud83d\uded2 \b\f\t""#, r#""café 🛒 \u0008\u000c\t""#),
         (
@@ -29,12 +32,22 @@ fn every_form_that_clojure_prints_is_read() {
         ("[:a/b :1 a.b$fn__1 - -> nil?]", "[:a/b :1 a.b$fn__1 - -> nil?]"),
         ("#:db{:id 1, :a/b 2, 3 4}", "{3 4, :a/b 2, :db/id 1}"),
         (r#"#object[java.lang.Object 0x1f "a@1f"]"#, r#"#object [java.lang.Object 31 "a@1f"]"#),
-        (r#"[#inst "2020-01-01" #'a/b #"\d\""]"#, r#"[#inst "2020-01-01" #'a/b #"\d\""]"#),
+        (r#"[#inst "soon" #'a/b #"\d\""]"#, r#"[#inst "soon" #'a/b #"\d\""]"#),
         ("^{:line 1} (1 #_ #_ 2 3 4 #_5)", "[1 4]"),
     ];
     for (form, printed) in forms {
         assert_eq!(value(form).expect(form).to_string(), printed);
         assert_eq!(value(printed), value(form), "{form}");
+    }
+}
+
+#[test]
+fn instants_are_equal_in_any_spelling() {
+    let instant = |text| value(&format!(r#"#inst "{text}""#)).expect(text);
+    let spellings = ["2026", "2026-01-01T00:00:00.000000000-00:00", "2025-12-31T18:30:00.0-05:30"];
+    for text in spellings {
+        assert_eq!(instant(text), instant("2026-01-01T00:00:00.000-00:00"));
+        assert_ne!(instant(text), instant("2026-01-01T00:00:00.000000001-00:00"));
     }
 }
 
@@ -47,6 +60,8 @@ fn malformed_form_is_refused_with_its_cause() {
         (r"\nope", r"unknown character \nope"),
         ("010", "invalid number 010"),
         ("1.5N", "invalid number 1.5N"),
+        ("1.2.3M", "invalid number 1.2.3M"),
+        ("[1 \0\0 2]", "unexpected character U+0000"),
         ("99r1", "invalid number 99r1"),
         ("##Infinity", "unknown `##Infinity`"),
         ("#<Object>", "unknown `#<`"),

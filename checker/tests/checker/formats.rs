@@ -82,7 +82,7 @@ fn edn_value() -> impl Strategy<Value = Value> {
                 Just(f64::NAN)
             ]
             .prop_map(|number| Value::Float(number.into())),
-            "-?[1-9]([0-9]{20}N|\\.[0-9]{2}M|/7)".prop_map(Value::Symbol),
+            "-?[1-9]([0-9]{20}N|\\.[0-9][1-9]M|/7)".prop_map(Value::Symbol),
             "[a-z]{2,5}x".prop_map(Value::Symbol),
             prop::collection::btree_set(inner.clone(), 0..3).prop_map(Value::Set),
             ("[a-z]{1,5}", inner).prop_map(|(tag, inner)| Value::Tagged(tag, Box::new(inner))),
@@ -127,7 +127,7 @@ fn event(value: impl Strategy<Value = Value>) -> impl Strategy<Value = Event> {
     let text = || prop::option::of("[a-z0-9]{1,4}");
     let nodes = (text(), text());
     let error = prop::option::of("[a-z ]{1,9}");
-    let place = (any::<u32>(), any::<i32>());
+    let place = (any::<u32>(), -1..i32::MAX);
     (process, event_type, "[a-z][a-z-]{0,8}", value, flags, nodes, error, place).prop_map(
         |(
             process,
@@ -393,6 +393,18 @@ fn json_integer_beyond_64_bits_is_rejected() {
             let value = read("h", contents.as_bytes()).map(|events| events[0].value.clone());
             assert_eq!(value.ok(), i64::try_from(number).ok().map(Value::Int), "{contents}");
         }
+    }
+}
+
+#[test]
+fn times_from_another_origin_count_from_the_start_of_the_run() {
+    const S: i64 = 1_000_000_000;
+    for (origin, start) in [(0, 0), (59 * S, 59 * S), (1_800_000_000 * S, S), (-7_000 * S, S)] {
+        let history = |start| {
+            let times = [-1, start + 500, start + 400, -1, start + 90 * S];
+            times.map(|time| Event::nemesis("kill", "n1").at(0, time)).to_vec()
+        };
+        assert_eq!(read("h", &as_edn(&history(origin))), Ok(history(start)));
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, BufReader, Read as _};
 
 use cartwheel_checker::{
     JsonLines,
-    limits::{MAX_DEPTH, MAX_FIELDS},
+    limits::{COLLECTION_VALUES, MAX_DEPTH, MAX_FIELDS, MAX_VALUES},
 };
 
 use crate::formats::read;
@@ -42,6 +42,23 @@ fn number_of_fields_is_limited() {
     let wide = |count| errors(&Vec::from_iter((3..count).map(|it| (format!("k{it}"), "0".into()))));
     assert_eq!(wide(MAX_FIELDS), [None, None, None]);
     assert_refused(wide(MAX_FIELDS + 1), "more than the limit of 1000 fields");
+}
+
+#[test]
+fn number_of_values_is_limited() {
+    // The rest of the event has three collections and eight scalars, counting the keys.
+    let collections = "[],".repeat(MAX_VALUES / COLLECTION_VALUES - 4);
+    let with_scalars = |count| {
+        let value = format!(r#"[{collections} ["[\"[\\"{}]]"#, ", -1.5".repeat(count));
+        errors(&[("value".to_owned(), value)])
+    };
+    assert_eq!(with_scalars(COLLECTION_VALUES - 8), [None, None, None]);
+    let cause = "more than the limit of 2000000 values";
+    assert_refused(with_scalars(COLLECTION_VALUES - 7), cause);
+
+    let keys = String::from_iter((0..200).map(|key| format!(":{key} 0 ")));
+    let copied_namespace = format!("#:{}{{{keys}}}", "n".repeat(1 << 20));
+    assert_refused([read("h.edn", copied_namespace.as_bytes()).err()], cause);
 }
 
 #[test]

@@ -224,7 +224,7 @@ mod tests {
         for bytes in [utf16, text.into_bytes()] {
             assert_eq!(read(bytes).expect("a scenario"), read(RELEASED).expect("a scenario"));
         }
-        let error = read(b"\x7fELF\0").expect_err("a binary");
+        let error = read(b"\x7fELF\0\xff").expect_err("a binary");
         assert!(format!("{error:#}").contains("not text"), "{error:#}");
     }
 

@@ -8,22 +8,25 @@ use encoding_rs_rw::{DecodingReader, MalformedError};
 
 /// A reader that yields its input as UTF-8 without a byte-order mark.
 #[derive(Debug)]
-pub struct Decoder<R: BufRead>(DecodingReader<R>);
+pub struct Decoder<R: BufRead> {
+    reader: DecodingReader<R>,
+    /// How many more bytes must not be NUL. Unmarked UTF-16 has one in its first two bytes.
+    unchecked: usize,
+}
 
 impl<R: BufRead> Decoder<R> {
     /// Wraps `reader`, which is at the start of its text.
     pub fn new(reader: R) -> Self {
-        Self(DecodingReader::new(reader, encoding_rs::UTF_8.new_decoder()))
+        Self { reader: DecodingReader::new(reader, encoding_rs::UTF_8.new_decoder()), unchecked: 2 }
     }
 }
 
 impl<R: BufRead> Read for Decoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self.0.read(buffer) {
+        match self.reader.read(buffer) {
             Err(error) if MalformedError::wrapped_in(&error).is_some() => Err(not_text()),
-            // NUL is valid in UTF-8, but stands only in binary data and in unmarked UTF-16.
-            Ok(length) if buffer[..length].contains(&0) => Err(not_text()),
-            result => result,
+            Ok(length) if buffer[..length.min(self.unchecked)].contains(&0) => Err(not_text()),
+            result => result.inspect(|length| self.unchecked -= self.unchecked.min(*length)),
         }
     }
 }
@@ -68,7 +71,7 @@ fn with_lf_line_ends(text: &str) -> String {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "café = \"🛒\"\r\n";
+    const TEXT: &str = "café = \"🛒\0\"\r\n";
 
     fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(to_bytes).collect()
@@ -98,8 +101,8 @@ mod tests {
         let latin1 = b"caf\xe9\n".to_vec();
         let lone_surrogate = b"\xff\xfe\x00\xd8a\x00".to_vec();
         let half_a_unit = b"\xff\xfea\x00b".to_vec();
-        let unmarked = utf16("cart", u16::to_le_bytes);
-        for bytes in [latin1, lone_surrogate, half_a_unit, unmarked] {
+        let [little, big] = [u16::to_le_bytes, u16::to_be_bytes].map(|order| utf16("cart", order));
+        for bytes in [latin1, lone_surrogate, half_a_unit, little, big] {
             let error = decode(&bytes).expect_err("not text");
             assert!(error.to_string().starts_with("not text"), "{bytes:?}: {error}");
         }

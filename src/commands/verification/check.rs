@@ -40,7 +40,8 @@ const WITHOUT_HISTORY: [(&str, &str); 3] = [
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
-    /// History file, in JSON lines, a JSON array or EDN, or a campaign's directory
+    /// History file, in JSON lines, a JSON array or EDN, or the directory of a campaign or of a
+    /// Jepsen run
     file: PathBuf,
     /// Checker: cart, cas-register, writable, set, set-full or set-full-linearizable [default:
     /// that of the campaign's workload, or cart]
@@ -145,9 +146,11 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     })
 }
 
-/// Returns the history file that `path` names: itself, or that of a campaign's directory.
+/// Returns the history file that `path` names: itself, or that of a run's directory.
 fn history_at(path: &Path) -> Result<PathBuf, Failure> {
-    let file = if path.is_dir() { path.join("history.jsonl") } else { path.to_owned() };
+    let [own, jepsens] = ["history.jsonl", "history.edn"].map(|name| path.join(name));
+    let inside = if !own.exists() && jepsens.exists() { jepsens } else { own };
+    let file = if path.is_dir() { inside } else { path.to_owned() };
     if !file.exists()
         && let Some((_, advice)) = WITHOUT_HISTORY.iter().find(|(name, _)| path.join(name).exists())
     {
@@ -160,6 +163,13 @@ fn history_at(path: &Path) -> Result<PathBuf, Failure> {
             "{} is not a regular file; save the history first, because it is read several times",
             file.display()
         )));
+    }
+    if file.ends_with("history.txt")
+        && let Ok(mut events) = read_events(&file)
+        && let Some(Err(error)) = events.next()
+    {
+        let advice = "for a Jepsen run, check its history.edn";
+        return Err(Failure::arguments(format!("{}: {error}; {advice}", file.display())));
     }
     Ok(file)
 }

@@ -12,7 +12,7 @@ use super::token;
 use crate::{
     format::{
         ReadError,
-        limits::{self, MAX_DEPTH},
+        limits::{self, COLLECTION_VALUES, MAX_DEPTH, MAX_VALUES},
         source::Source,
     },
     history::{Value, duplicate_key},
@@ -20,7 +20,7 @@ use crate::{
 
 /// Parses the next form; `None` if it is discarded with `#_`.
 pub(super) fn read(source: &mut Source<impl BufRead>) -> Result<Option<Value>, ReadError> {
-    Parser { first_line: source.line, source, depth: 0 }.maybe_form()
+    Parser { first_line: source.line, source, depth: 0, values: 0 }.maybe_form()
 }
 
 /// Consumes whitespace, commas and comments, and returns the next byte without consuming it.
@@ -38,7 +38,8 @@ fn is_blank(byte: u8) -> bool {
 }
 
 fn ends_token(byte: u8) -> bool {
-    is_blank(byte) || matches!(byte, b'(' | b')' | b'[' | b']' | b'{' | b'}' | b'"' | b';' | b'\\')
+    is_blank(byte)
+        || matches!(byte, 0 | b'(' | b')' | b'[' | b']' | b'{' | b'}' | b'"' | b';' | b'\\')
 }
 
 struct Parser<'a, R> {
@@ -46,6 +47,8 @@ struct Parser<'a, R> {
     first_line: u64,
     /// The number of collections, tags and other prefixes around the current form.
     depth: usize,
+    /// The number of values so far, as [`MAX_VALUES`] counts them.
+    values: usize,
 }
 
 impl<R: BufRead> Parser<'_, R> {
@@ -64,11 +67,14 @@ impl<R: BufRead> Parser<'_, R> {
             return Err(self.syntax_error(&format!("unexpected `{}`", char::from(first))));
         }
         self.byte()?;
+        self.count(1)?;
         Ok(Some(match first {
             b'(' => self.nested(|parser| parser.vector(b')'))?,
             b'[' => self.nested(|parser| parser.vector(b']'))?,
             b'{' => self.nested(|parser| parser.map(None))?,
             b'#' => return self.nested(Self::after_hash),
+            // A crash can leave a run of them in a file, in the place of several events.
+            0 => return Err(self.syntax_error("unexpected character U+0000")),
             b'^' => self.nested(|parser| parser.form().and_then(|_metadata| parser.form()))?,
             b'"' => {
                 let text = self.quoted()?;
@@ -106,7 +112,7 @@ impl<R: BufRead> Parser<'_, R> {
                 self.map(Some(&namespace))?
             }
             first if first.is_ascii_alphabetic() || first == b'=' || !first.is_ascii() => {
-                Value::Tagged(self.token(vec![first])?, Box::new(self.form()?))
+                token::tagged(self.token(vec![first])?, self.form()?)
             }
             other => return Err(self.syntax_error(&format!("unknown `#{}`", other.escape_ascii()))),
         }))
@@ -123,6 +129,14 @@ impl<R: BufRead> Parser<'_, R> {
         let parsed = parse(self);
         self.depth -= 1;
         parsed
+    }
+
+    fn count(&mut self, values: usize) -> Result<(), ReadError> {
+        self.values += values;
+        if self.values > MAX_VALUES {
+            return Err(self.malformed(limits::too_many_values()));
+        }
+        Ok(())
     }
 
     fn vector(&mut self, closer: u8) -> Result<Value, ReadError> {
@@ -151,6 +165,7 @@ impl<R: BufRead> Parser<'_, R> {
                 && let Value::Keyword(name) | Value::Symbol(name) = &mut key
                 && !name.contains('/')
             {
+                self.count(namespace.len() / size_of::<Value>())?;
                 *name = format!("{namespace}/{name}");
             }
             let value = self.form()?;
@@ -171,6 +186,7 @@ impl<R: BufRead> Parser<'_, R> {
             }
         }
         self.byte()?;
+        self.count(COLLECTION_VALUES - 1)?;
         Ok(None)
     }
 

@@ -2,6 +2,8 @@
 
 use std::str::Chars;
 
+use jiff::Timestamp;
+
 use crate::history::Value;
 
 /// Returns the value of `nil`, a boolean, a number, a keyword or a symbol.
@@ -48,10 +50,30 @@ fn number(token: &str) -> Option<Value> {
         let is_ratio = is_digits(numerator) && is_digits(denominator);
         return is_ratio.then(|| Value::Symbol(token.to_owned()));
     }
-    if let Some(decimal) = token.strip_suffix('M') {
-        return decimal.parse::<f64>().is_ok().then(|| Value::Symbol(token.to_owned()));
+    if let Some(unsigned) = unsigned.strip_suffix('M') {
+        return decimal(sign, unsigned).map(Value::Symbol);
     }
     Some(Value::Float(token.parse::<f64>().ok()?.into()))
+}
+
+/// Returns the one spelling of all equal decimals, such as `5M` for `5.00M`.
+fn decimal(sign: &str, unsigned: &str) -> Option<String> {
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let exponent = i64::from(exponent.parse::<i32>().ok()?);
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let padded = Some(format!("{whole}{fraction}")).filter(|digits| is_digits(digits))?;
+    let digits = padded.trim_matches('0');
+    if digits.is_empty() {
+        return Some("0M".to_owned());
+    }
+
+    let exponent = exponent + whole.len() as i64 - padded.trim_end_matches('0').len() as i64;
+    let exact = format!("{sign}{digits}E{exponent}");
+    // An `f64` prints this many digits back unchanged, and without an exponent.
+    if digits.len() <= f64::DIGITS as usize && exponent.abs() <= f64::DIGITS.into() {
+        return Some(format!("{}M", exact.parse::<f64>().ok()?));
+    }
+    Some(exact + "M")
 }
 
 fn is_digits(text: &str) -> bool {
@@ -64,6 +86,23 @@ fn with_radix(sign: &str, digits: &str, radix: u32) -> Option<Value> {
     }
     let number = i128::from_str_radix(&format!("{sign}{digits}"), radix).ok()?;
     Some(i64::try_from(number).map_or_else(|_| Value::Symbol(format!("{number}N")), Value::Int))
+}
+
+/// Returns a tagged value. Equal instants, and equal UUIDs, get one spelling.
+pub(super) fn tagged(tag: String, mut value: Value) -> Value {
+    if let Value::Text(text) = &mut value {
+        if tag == "uuid" {
+            text.make_ascii_lowercase();
+        } else if tag == "inst" {
+            // Clojure lets the later parts be left out.
+            let rest = "0000-01-01T00:00:00".get(text.len()..).unwrap_or_default();
+            let instant = text.parse::<Timestamp>().or_else(|_| format!("{text}{rest}Z").parse());
+            if let Ok(instant) = instant {
+                *text = instant.to_string();
+            }
+        }
+    }
+    Value::Tagged(tag, Box::new(value))
 }
 
 /// Returns the number whose name follows `##`.

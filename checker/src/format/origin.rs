@@ -1,0 +1,30 @@
+//! The origin of a history's times. Some harnesses record the Unix time, or a monotonic clock whose
+//! origin is arbitrary and may lie in the future.
+
+use crate::history::{Event, Process};
+
+const SECOND_NS: i64 = 1_000_000_000;
+/// The latest first time that is taken to count from the start of the run.
+const MAX_FIRST_NS: i64 = 60 * SECOND_NS;
+
+/// What is subtracted from every time; `None` before the first.
+#[derive(Debug, Default)]
+pub(super) struct Origin(Option<i64>);
+
+impl Origin {
+    /// Makes the time of the next event count from the start of the run.
+    pub(super) fn shift(&mut self, event: &mut Event) {
+        if event.time == -1 {
+            return;
+        }
+        let origin = *self.0.get_or_insert_with(|| {
+            // A campaign's values contain times too, so its own must not move.
+            if (0..=MAX_FIRST_NS).contains(&event.time) || event.process == Process::harness() {
+                return 0;
+            }
+            // The spare second is for later events whose times are a little earlier.
+            (event.time.div_euclid(SECOND_NS) - 1).saturating_mul(SECOND_NS)
+        });
+        event.time = event.time.saturating_sub(origin);
+    }
+}
