@@ -1,7 +1,13 @@
 //! `cartwheel compare`: its exit codes and files, and its agreement with real nodes.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    io::Read as _,
+    path::Path,
+    process::{Command, Stdio},
+};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::command::cartwheel;
@@ -25,8 +31,10 @@ fn loss_is_a_measurement_that_its_command_repeats() {
     let run = &results["settings"][1]["runs"][0];
     assert!(run["measurements"]["lost-count"].as_u64() > Some(0), "{said}");
     let (_, below_verdict) = said.split_once("\nVALID: ").expect(&said);
-    let loss = r#"(3,2,1), seed 1: violated "no acknowledged addition was lost""#;
+    let loss =
+        r#"(3,2,1), 1 of 1 run (first: seed 1): violated "no acknowledged addition was lost""#;
     assert!(below_verdict.contains(loss), "{said}");
+    assert!(said.contains("Faults: kill, partition and wipe, with up to 1 lost disk."), "{said}");
     assert!(!below_verdict.contains("(3,2,2)"), "{said}");
     let page = fs::read_to_string(dir.path().join("store/latest/report.html")).expect("a page");
     assert_eq!(page.matches("<svg").count(), 3);
@@ -47,6 +55,21 @@ fn loss_is_a_measurement_that_its_command_repeats() {
         let (code, said, _) = compare(&format!("w=2 --seeds 1..2 -- {flags}"), dir.path());
         assert_eq!(code, Some(expected), "{said}");
     }
+}
+
+#[test]
+fn interrupt_ends_any_number_of_seeds_with_a_report() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+    command.args(["compare", "w=1", "--seeds", "1..1000000000"]).current_dir(&dir);
+    let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+    // It handles signals before it prints anything.
+    child.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("its first line");
+    kill_process(Pid::from_child(&child), Signal::INT).expect("it runs");
+
+    assert_eq!(child.wait().expect("it ends").code(), Some(2));
+    let page = fs::read_to_string(dir.path().join("store/latest/report.html")).expect("a page");
+    assert!(page.contains(">UNKNOWN</h1>") && page.contains("interrupted after"), "{page}");
 }
 
 /// Regression test: the campaign's invalid verdict hid that its SLA was undecided.

@@ -3,7 +3,10 @@
 mod page;
 mod table;
 
-use std::path::PathBuf;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use cartwheel_campaign::progress::say;
 use cartwheel_checker::Verdict;
@@ -14,7 +17,10 @@ use super::{
     Measurements,
     page::{STYLE, STYLE_FILE},
 };
-use crate::{run_dir::RunDir, words::relative};
+use crate::{
+    run_dir::RunDir,
+    words::{counted, listed, relative},
+};
 
 /// The contents of `results.json`.
 #[derive(Debug, Serialize)]
@@ -23,6 +29,8 @@ pub(crate) struct Report {
     /// What was run, in a few words.
     pub(crate) subject: String,
     pub(crate) settings: Vec<Setting>,
+    /// Whether an interrupt left runs out.
+    pub(crate) is_incomplete: bool,
     /// The delays under which freshness was measured, as a sentence.
     pub(crate) freshness_delays: String,
     pub(crate) freshness: Vec<Curve>,
@@ -49,6 +57,12 @@ pub(crate) struct Run {
     pub(crate) violated: Vec<String>,
     /// The properties that it violated, and that its setting does not promise.
     pub(crate) waived: Vec<String>,
+    /// Those of them that its setting would promise, had it lost fewer disks.
+    pub(crate) waived_for_disks: Vec<String>,
+    /// The number of faults that took effect, by nemesis.
+    pub(crate) faults: BTreeMap<String, u64>,
+    /// The most disks that its schedule may lose at a time.
+    pub(crate) max_lost_disks: usize,
     /// Why it is inconclusive.
     pub(crate) error: Option<String>,
     pub(crate) measurements: Option<Measurements>,
@@ -71,19 +85,22 @@ pub(crate) struct Freshness {
 }
 
 impl Report {
-    /// Returns invalid if a setting broke its own promises, and else unknown if a run was.
+    /// Returns invalid if a setting broke its own promises, and else unknown if a run was
+    /// or is missing.
     pub(crate) fn verdict(&self) -> Verdict {
         let runs = self.settings.iter().flat_map(|setting| &setting.runs);
-        runs.map(Run::verdict).fold(Verdict::Valid, Verdict::and)
+        let best = if self.is_incomplete { Verdict::Unknown } else { Verdict::Valid };
+        runs.map(Run::verdict).fold(best, Verdict::and)
     }
 
     /// Prints the table and the verdict, and writes the files.
     pub(crate) fn publish(&self, dir: &RunDir) -> anyhow::Result<()> {
         let table = Table::new(&self.settings);
         say(&format!("\n{}; ranges are over the seeds\n\n{}\n", self.subject, table.text()));
+        say(&format!("{}\n", self.faults().join("\n")));
         say("Each row's worst run, in order. `campaign` counts any loss or outage as INVALID:");
         for setting in &self.settings {
-            say(&format!("  {}", setting.worst().map_or("", |run| &run.command)));
+            say(&format!("  {}", setting.worst().map_or("(none)", |run| &run.command)));
         }
         say(&format!("\n{}: {}", self.verdict().to_string().to_uppercase(), self.headline()));
         self.problems().for_each(|problem| say(&format!("  {problem}")));
@@ -104,24 +121,66 @@ impl Report {
         }
     }
 
-    /// Describes the worst run of each setting, unless it would be valid as a campaign too.
+    /// Names the faults of the default setting, and those of each setting that had others.
+    fn faults(&self) -> Vec<String> {
+        let default = self.settings.iter().find_map(Setting::faults);
+        let mut sentences = Vec::from_iter(default.iter().map(|text| format!("Faults: {text}.")));
+        for setting in &self.settings {
+            if let Some(text) = setting.faults()
+                && Some(&text) != default.as_ref()
+            {
+                sentences.push(format!("Faults of {}: {text}.", setting.name));
+            }
+        }
+        sentences
+    }
+
     fn problems(&self) -> impl Iterator<Item = String> {
-        self.settings.iter().filter_map(|setting| {
-            let run = setting.worst()?;
-            let what = match run.verdict() {
-                Verdict::Valid if run.waived.is_empty() => return None,
-                Verdict::Valid => {
-                    format!("violated {}, which it does not promise", quoted(&run.waived))
-                }
-                Verdict::Invalid => format!("violated {}", quoted(&run.violated)),
-                Verdict::Unknown => run.error.clone()?,
-            };
-            Some(format!("{}, seed {}: {what}", setting.name, run.seed))
-        })
+        self.settings.iter().flat_map(Setting::problems)
     }
 }
 
 impl Setting {
+    /// Lists the faults that took effect in any run; `None` if no run was measured.
+    fn faults(&self) -> Option<String> {
+        let measured = self.runs.iter().filter(|run| run.measurements.is_some());
+        let disks = measured.map(|run| run.max_lost_disks as u64).max()?;
+        let names = self.runs.iter().flat_map(|run| run.faults.keys().map(String::as_str));
+        let names = Vec::from_iter(names.collect::<BTreeSet<_>>());
+        Some(match (listed(&names, "and"), disks) {
+            (names, _) if names.is_empty() => "none".to_owned(),
+            (names, 0) => names,
+            (names, _) => format!("{names}, with up to {}", counted(disks, "lost disk")),
+        })
+    }
+
+    /// Describes each property that any run violated, and the first inconclusive run.
+    fn problems(&self) -> Vec<String> {
+        let mut seeds: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        let mut first_error = None;
+        for run in &self.runs {
+            let mut note = |what| seeds.entry(what).or_default().push(run.seed);
+            run.violated.iter().for_each(|claim| note(format!("violated \"{claim}\"")));
+            for claim in &run.waived {
+                let promise = if run.waived_for_disks.contains(claim) {
+                    "promises only if fewer than W disks are lost"
+                } else {
+                    "does not promise"
+                };
+                note(format!("violated \"{claim}\", which it {promise}"));
+            }
+            if let Some(error) = &run.error {
+                note(format!("inconclusive; in the first, {}", first_error.get_or_insert(error)));
+            }
+        }
+
+        let runs = counted(self.runs.len() as u64, "run");
+        let line = |(what, seeds): (String, Vec<u64>)| {
+            format!("{}, {} of {runs} (first: seed {}): {what}", self.name, seeds.len(), seeds[0])
+        };
+        seeds.into_iter().map(line).collect()
+    }
+
     /// Returns the first of the worst runs: by verdict, then loss, outage and staleness.
     pub(crate) fn worst(&self) -> Option<&Run> {
         let badness = |run: &&Run| {
@@ -153,7 +212,24 @@ impl Run {
     }
 }
 
-/// Lists properties, each in quotation marks.
-fn quoted(claims: &[String]) -> String {
-    format!("\"{}\"", claims.join("\" and \""))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_violated_property_is_listed_with_its_runs() {
+        let run = |seed, waived: &[&str]| Run {
+            seed,
+            waived: waived.iter().map(ToString::to_string).collect(),
+            waived_for_disks: vec!["a".to_owned()],
+            ..Run::default()
+        };
+        let runs = vec![run(1, &["a"]), run(2, &["a", "b"]), run(3, &[])];
+        let expected = [
+            "w, 2 of 3 runs (first: seed 1): violated \"a\", which it promises only if fewer than \
+             W disks are lost",
+            "w, 1 of 3 runs (first: seed 2): violated \"b\", which it does not promise",
+        ];
+        assert_eq!(Setting { name: "w".to_owned(), runs }.problems(), expected);
+    }
 }

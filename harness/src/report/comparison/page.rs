@@ -35,6 +35,7 @@ pub(super) fn render(report: &Report, table: &Table) -> String {
 <p>A loss or an outage that a setting does not promise to prevent is a measurement. Apart from
 those, {headline}.</p>
 <ul>{problems}</ul>
+<p>{faults}</p>
 <div class="figures">{table}</div>
 <p class="note">Each cell is the range over the seeds. Ranges that overlap show no difference.
 The figures are from runs with faults, under which sloppy quorums allow stale reads even if
@@ -62,6 +63,7 @@ INVALID if it breaks any guarantee of the default setting.</p>
         headline = report.headline(),
         version = env!("CARGO_PKG_VERSION"),
         problems = problems.collect::<String>(),
+        faults = escape(&report.faults().join(" ")),
         table = figures(table),
         median = against_staleness(&report.settings, &MEDIAN, "Median latency, ms", Scale::Linear),
         p99 = against_staleness(&report.settings, &P99, "p99 latency, ms", Scale::Logarithmic),

@@ -27,11 +27,16 @@ pub(super) const P99: Column = Column {
     figure: |of| of.p99_ms,
 };
 
-const COLUMNS: [Column; 12] = [
+const COLUMNS: [Column; 13] = [
     Column {
         heading: ["lost", "adds"],
         meaning: "acknowledged additions that nobody removed, and that no mechanism could recover",
         figure: |of| Some(of.lost_count? as f64),
+    },
+    Column {
+        heading: ["of acked", "adds"],
+        meaning: "all acknowledged additions",
+        figure: |of| Some(of.acknowledged_count as f64),
     },
     STALE,
     Column {
@@ -123,7 +128,7 @@ fn cell(setting: &Setting, column: &Column) -> String {
         None => String::new(),
     };
     let mut measurements = setting.runs.iter().map(|run| run.measurements.as_ref());
-    if measurements.any(|of| of.and_then(column.figure).is_none()) {
+    if text.is_empty() || measurements.any(|of| of.and_then(column.figure).is_none()) {
         text.push('?');
     }
     text

@@ -10,6 +10,7 @@ mod freshness;
 mod tests;
 
 use std::{
+    collections::BTreeMap,
     num::NonZero,
     ops::Range,
     path::{Path, PathBuf},
@@ -17,7 +18,10 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use cartwheel_campaign::{driver::Stop, progress::say};
+use cartwheel_campaign::{
+    driver::{CampaignPlan, Stop},
+    progress::say,
+};
 use cartwheel_checker::Verdict;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
@@ -59,7 +63,9 @@ struct Variant {
 
 /// The part of a campaign's `results.json` that is needed here.
 #[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
 struct Results {
+    observed_faults: Option<BTreeMap<String, u64>>,
     error: Option<String>,
     undecided: Option<String>,
     measurements: Option<Measurements>,
@@ -84,11 +90,17 @@ impl Comparison {
         let stop = Stop::default();
         let runtime = runtime::interruptible(&stop)?;
 
-        let subject = self.subject();
+        let mut subject = self.subject();
         say(&format!("comparing {}: {subject}", counted(self.variants.len() as u64, "setting")));
         let settings = runtime.block_on(self.run_campaigns(binary.path(), &dir, &stop))?;
+        let finished = settings.iter().map(|setting| setting.runs.len() as u64).sum();
+        let is_incomplete = finished < self.run_count();
+        if is_incomplete {
+            subject += &format!(", interrupted after {}", counted(finished, "run"));
+        }
+        let freshness_delays = freshness::delays();
         let mut report =
-            Report { subject, settings, freshness_delays: freshness::delays(), freshness: vec![] };
+            Report { subject, settings, is_incomplete, freshness_delays, freshness: vec![] };
         let mut simulated = Ok(());
         if !stop.is_requested() {
             say("simulating reads after writes without faults");
@@ -110,6 +122,10 @@ impl Comparison {
                 Ok(Outcome { exit_code, error, totals: None, dir: Some(dir) })
             }
         }
+    }
+
+    fn run_count(&self) -> u64 {
+        (self.seeds.end - self.seeds.start).saturating_mul(self.variants.len() as u64)
     }
 
     /// Describes the runs of the default setting.
@@ -139,8 +155,8 @@ impl Comparison {
         let jobs = if is_simulated { available_parallelism().map_or(1, NonZero::get) } else { 1 };
         let rows = 0..self.variants.len();
         let all = self.seeds.clone().flat_map(|seed| rows.clone().map(move |row| (row, seed)));
-        let total = (self.seeds.end - self.seeds.start).saturating_mul(rows.len() as u64);
-        let runs = all.map(|(row, seed)| async move {
+        let total = self.run_count();
+        let runs = all.take_while(|_| !stop.is_requested()).map(|(row, seed)| async move {
             let store = format!("runs/{}-{seed}", row + 1);
             let run = self.variants[row].run(seed, binary, dir, &store, stop).await?;
             anyhow::Ok((row, run))
@@ -151,13 +167,9 @@ impl Comparison {
         let mut runs = stream::iter(runs).buffer_unordered(jobs);
         let mut finished = 0;
         while let Some((row, run)) = runs.try_next().await? {
+            let Some(run) = run else { continue };
             finished += 1;
-            if !stop.is_requested() {
-                say(&format!(
-                    "run {finished} of {total}: {}, seed {}",
-                    settings[row].name, run.seed
-                ));
-            }
+            say(&format!("run {finished} of {total}: {}, seed {}", settings[row].name, run.seed));
             settings[row].runs.push(run);
         }
         settings.iter_mut().for_each(|setting| setting.runs.sort_by_key(|run| run.seed));
@@ -166,7 +178,7 @@ impl Comparison {
 }
 
 impl Variant {
-    /// Runs one campaign in `store`, which is relative to `dir`.
+    /// Runs one campaign in `store`, which is relative to `dir`; `None` if it is interrupted.
     async fn run(
         &self,
         seed: u64,
@@ -174,17 +186,13 @@ impl Variant {
         dir: &RunDir,
         store: &str,
         stop: &Stop,
-    ) -> anyhow::Result<Run> {
+    ) -> anyhow::Result<Option<Run>> {
         let run = Run { seed, command: self.spec.command(seed), ..Run::default() };
-        let interrupted = Some("interrupted".to_owned());
-        if stop.is_requested() {
-            return Ok(Run { error: interrupted, ..run });
-        }
         let flags = [self.flags.clone(), vec![format!("--seed={seed}")]].concat();
         let Some(output) =
             child::run_campaign(binary, &flags, &dir.join(store), stop, None).await?
         else {
-            return Ok(Run { error: interrupted, ..run });
+            return Ok(None);
         };
 
         let message = child::error_of(&output);
@@ -209,28 +217,37 @@ impl Variant {
                 dir.remove(&format!("{own_dir}/{name}"))?;
             }
         }
-        Ok(run)
+        Ok(Some(run))
     }
 
     /// Reads the findings of a campaign that has ended with this verdict.
     fn read(&self, seed: u64, verdict: Option<Verdict>, dir: &Path) -> anyhow::Result<Run> {
         let verdict = verdict.context("the campaign crashed")?;
-        let Results { error, undecided, measurements } =
+        let Results { observed_faults, error, undecided, measurements } =
             run_dir::read_json(&dir.join("results.json"))?;
         let mut error = error.or(undecided);
-        let mut violated = Vec::new();
-        let mut waived = Vec::new();
+        let mut plan = self.spec.plan(seed)?;
+        let faults = observed_faults.unwrap_or_default();
+        let max_lost_disks = plan.schedule.max_lost_disks();
+        let mut run = Run { faults, max_lost_disks, measurements, ..Run::default() };
         if verdict == Verdict::Invalid {
             let claims = Failure::read(dir)?.violated;
             anyhow::ensure!(!claims.is_empty(), "the campaign is invalid, but names no property");
-            let promises = self.spec.waived_promises(&self.spec.plan(seed)?);
-            (waived, violated) = claims
-                .into_iter()
-                .partition(|claim| promises.iter().any(|promise| promise.claim() == claim));
+            let is_waived = |claim: &str, plan: &CampaignPlan| {
+                self.spec.waived_promises(plan).iter().any(|promise| promise.claim() == claim)
+            };
+            (run.waived, run.violated) =
+                claims.into_iter().partition(|claim| is_waived(claim, &plan));
+
+            // What is promised without faults was waived for the disks that they lost.
+            plan.schedule.faults.clear();
+            plan.nemeses.clear();
+            run.waived_for_disks = run.waived.clone();
+            run.waived_for_disks.retain(|claim| !is_waived(claim, &plan));
         }
         if verdict == Verdict::Unknown || measurements.is_none() {
             error.get_or_insert_with(|| "the campaign was inconclusive".to_owned());
         }
-        Ok(Run { violated, waived, error, measurements, ..Run::default() })
+        Ok(Run { error, ..run })
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use cartwheel_campaign::{
-    driver::{CampaignPlan, PlannedOperation},
+    driver::PlannedOperation,
     fault::{Connections, Link, NodeNumber, Partition, Shape},
     schedule::Planned,
 };
@@ -188,6 +188,8 @@ fn only_a_promise_that_the_setting_makes_can_be_violated() {
         let variant = resolve(setting).expect("a setting").variants.pop().expect("a variant");
         let run = variant.read(1, Some(Verdict::Invalid), dir.path()).expect("results");
         assert_eq!(run.verdict(), expected, "{setting}: {claim}");
+        let needs_disks = expected == Verdict::Valid && !setting.starts_with("without");
+        assert_eq!(run.waived_for_disks.len(), usize::from(needs_disks), "{setting}: {claim}");
     }
 }
 
