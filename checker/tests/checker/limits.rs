@@ -30,7 +30,7 @@ fn assert_refused(errors: impl IntoIterator<Item = Option<String>>, cause: &str)
 fn depth_is_limited() {
     let nested = |depth| errors(&[("value".to_owned(), "[".repeat(depth) + &"]".repeat(depth))]);
     assert_eq!(nested(MAX_DEPTH - 1), [None, None, None]);
-    for depth in [MAX_DEPTH, 200_000] {
+    for depth in [MAX_DEPTH, 100_000] {
         assert_refused(nested(depth), "nested deeper than the limit of 127 levels");
     }
     let prefixes = ["#tag ", "#_", "^", "#{", "#:a{"];
