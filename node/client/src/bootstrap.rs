@@ -25,6 +25,8 @@ use crate::{
 
 /// The time limit of one bootstrap request, after which its response counts as lost.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default of [`BootstrapOptions::caller_wait`]. Members dial a lost seed every 5 s.
+const CALLER_WAIT: Duration = Duration::from_secs(7);
 /// The number of members that the default replication factor needs.
 const DESIRED_MEMBERS: usize = 3;
 /// The minimum delay before a retry.
@@ -40,6 +42,10 @@ pub struct BootstrapOptions {
     /// Whether to succeed if the node already belongs to a cluster, once that has
     /// [`NewCluster::min_members`] members. Its settings may differ, and a minority may be down.
     pub if_needed: bool,
+    /// With `if_needed`, how long a node without a cluster must respond before it is asked to
+    /// bootstrap one. If it is the rebuilt seed of a running cluster, a member dials it meanwhile,
+    /// and it refuses. This does not count towards `timeout`. Defaults to 7 s.
+    pub caller_wait: Duration,
     /// How long to wait for three members before settling for [`NewCluster::min_members`], from the
     /// node's first response. The spread depends on the zones of the first members. Defaults to 0.
     pub patience: Duration,
@@ -54,6 +60,7 @@ impl Default for BootstrapOptions {
         Self {
             cluster: NewCluster::default(),
             if_needed: false,
+            caller_wait: CALLER_WAIT,
             patience: Duration::ZERO,
             connecting: ConnectOptions::default(),
             timeout: Duration::from_secs(30),
@@ -147,13 +154,21 @@ async fn request(
     let attempt_timeout = options.timeout.min(ATTEMPT_TIMEOUT);
     let began = Instant::now();
     let patience = options.patience.min(options.timeout / 2);
-    let mut first_response: Option<Instant> = None;
+    let caller_wait = if options.if_needed { options.caller_wait } else { Duration::ZERO };
+    let mut responds_since: Option<Instant> = None;
     loop {
+        let waited = responds_since.map_or(Duration::ZERO, |at| at.elapsed());
         let mut cluster = options.cluster.clone();
-        if first_response.map_or(Duration::ZERO, |at| at.elapsed()) < patience {
+        if waited < patience {
             cluster.min_members = cluster.min_members.max(DESIRED_MEMBERS);
         }
-        let kind = Kind::Bootstrap { id, cluster };
+        // A client's hello only finds out whether the node has a cluster.
+        let awaits_callers = waited < caller_wait;
+        let kind = if awaits_callers {
+            Kind::Client { origin: None }
+        } else {
+            Kind::Bootstrap { id, cluster }
+        };
         let hello = Hello { kind, cluster: None, formats: how.formats };
         match dial(&address, &hello, how.tls.as_ref(), how.connect, attempt_timeout).await {
             Ok((_, welcome)) => return Ok((welcome.cluster, welcome.node)),
@@ -161,10 +176,22 @@ async fn request(
                 cluster,
                 node,
             }))) => return Ok((cluster, node)),
-            Err(why) if is_transient(&why) && began.elapsed() < options.timeout => {
-                if matches!(why, ConnectionError::Handshake(HandshakeError::Refused(_))) {
-                    first_response.get_or_insert_with(Instant::now);
+            Err(
+                why @ ConnectionError::Handshake(HandshakeError::Refused(Refused::NoCluster {
+                    ..
+                })),
+            ) => {
+                responds_since.get_or_insert_with(Instant::now);
+                if !awaits_callers {
+                    if began.elapsed().saturating_sub(caller_wait) >= options.timeout {
+                        return Err(why);
+                    }
+                    on_retry(&why);
                 }
+            }
+            Err(why) if is_transient(&why) && began.elapsed() < options.timeout => {
+                // A node that restarts forgets who has dialled it.
+                responds_since = None;
                 on_retry(&why);
             }
             Err(why) => return Err(why),
@@ -193,7 +220,7 @@ fn is_transient(why: &ConnectionError) -> bool {
         ConnectionError::Unresolved { .. }
             | ConnectionError::Unreachable { .. }
             | ConnectionError::Handshake(
-                HandshakeError::Timeout(_) | HandshakeError::Refused(Refused::NoCluster { .. })
+                HandshakeError::Timeout(_) | HandshakeError::Refused(Refused::NotServing(_))
             )
     )
 }

@@ -1,5 +1,7 @@
 //! Seed discovery: finds out which nodes listen at the configured seed addresses.
 
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
 use cartwheel_driver::startup::{Lookup, Meeting, SeedWatch};
 use cartwheel_protocol::{id::NodeId, membership::LastSeenIncarnation, wire_version::Formats};
 use cartwheel_rpc::{
@@ -8,18 +10,39 @@ use cartwheel_rpc::{
     names,
 };
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::{ControlEvent, ControlInbox};
-use crate::transport::{Identity, Limits};
+use crate::transport::{Identity, Limits, TcpPeers};
+
+/// The longest pause between probes of a seed that leads to no connected node. Such a seed may be
+/// rebuilt at any time, and `init --if-needed` waits only a little longer for a member to dial it.
+const LOST_SEED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Probes the seeds on the schedule of a [`SeedWatch`], and reports the nodes found to the control
 /// thread. Announces this cluster to seeds that are still waiting for one.
-pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control: ControlInbox) {
+pub(crate) async fn watch_seeds(
+    seeds: Vec<String>,
+    identity: Identity,
+    peers: Arc<TcpPeers>,
+    control: ControlInbox,
+) {
     let began = Instant::now();
-    let mut watch = SeedWatch::new(identity.node, identity.address.clone(), seeds, began.elapsed());
+    let mut watch =
+        SeedWatch::new(identity.node, identity.address.clone(), seeds.clone(), began.elapsed());
+    let mut next_round = began;
+    let mut last_found: BTreeMap<&String, Vec<NodeId>> = BTreeMap::new();
     loop {
-        for seed in watch.due() {
+        let is_round = Instant::now() >= next_round;
+        let due = if is_round { watch.due() } else { Vec::new() };
+        let mut reachable = peers.connected();
+        reachable.push(identity.node);
+        for seed in &seeds {
+            let mut nodes = last_found.get(seed).into_iter().flatten();
+            if !due.contains(seed) && nodes.any(|node| reachable.contains(node)) {
+                continue;
+            }
+
             let (addresses, gone) = watch.resolved(look_up(seed.clone()).await);
             gone.into_iter().for_each(|gone| control.notify(ControlEvent::Met(gone)));
 
@@ -32,14 +55,19 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
                     Err(closed) => errors.push(closed.to_string()),
                 }
             }
-            let has_changed = watch.probed(&seed, &found);
+            let has_changed = watch.probed(seed, &found);
             if has_changed && found.is_empty() {
                 tracing::info!(seed, why = errors.join("; "), "a seed is unavailable");
             } else if has_changed {
                 tracing::info!(seed, "a seed is available");
             }
+            last_found.insert(seed, found);
         }
-        sleep(watch.end_round(began.elapsed())).await;
+
+        if is_round {
+            next_round = Instant::now() + watch.end_round(began.elapsed());
+        }
+        sleep_until(next_round.min(Instant::now() + LOST_SEED_INTERVAL)).await;
     }
 }
 

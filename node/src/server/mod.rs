@@ -441,7 +441,8 @@ impl Common {
         };
         connection.establish(max)?;
 
-        let format = self.identity.formats_for(&hello.kind).highest_common(hello.formats)?;
+        let ours = self.identity.formats_for(&hello.kind);
+        let format = ours.highest_common(hello.formats).map_err(Refused::Formats)?;
         let incarnations = &self.identity.incarnations;
         if let Kind::Peer { node, address, past } = &hello.kind {
             incarnations.admit(*node, address, past).map_err(Refused::Behind)?;

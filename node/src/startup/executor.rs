@@ -133,7 +133,9 @@ impl Executor {
                     return Some(Input::Call { call: self.next_call, caller: caller(hello) });
                 }
                 // The caller may have disconnected.
-                Err(disjoint) => drop(reply.send(HelloResponse::Refused(disjoint.into()))),
+                Err(disjoint) => {
+                    drop(reply.send(HelloResponse::Refused(Refused::Formats(disjoint))))
+                }
             }
         }
     }

@@ -1,6 +1,9 @@
 //! Tasks of the startup machine: sleeps, lookups, and questions for other nodes.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::ErrorKind,
+    time::{Duration, Instant},
+};
 
 use cartwheel_driver::startup::{
     Answer, Input, Objection, Question, Roster, RosterRow, Task, ViewSummary,
@@ -46,7 +49,9 @@ impl Network {
                 let answers = join_all(asked).await;
                 let answers: Vec<_> = addresses.into_iter().zip(answers).collect();
                 for (address, answer) in &answers {
-                    if let Answer::Failed { why, .. } | Answer::Silent(why) = answer {
+                    if let Answer::Failed { why, .. } | Answer::Refused(why) | Answer::Silent(why) =
+                        answer
+                    {
                         tracing::debug!(address, why, ?question, "a question got no answer");
                     }
                 }
@@ -92,6 +97,7 @@ impl Network {
             Err(ConnectionError::Handshake(HandshakeError::Refused(Refused::Waiting(node)))) => {
                 Answer::Waits(node)
             }
+            Err(error) if is_refusal(&error) => Answer::Refused(error.to_string()),
             Err(error) => failure(error),
         }
     }
@@ -123,6 +129,17 @@ impl Network {
         let staged = response.map_err(|error| error.to_string())?;
         staged.map(drop).map_err(|refused| refused.to_string())
     }
+}
+
+/// Returns whether a node has responded, but either side has rejected the other.
+fn is_refusal(error: &ConnectionError) -> bool {
+    if let ConnectionError::Insecure { why, .. }
+    | ConnectionError::Handshake(HandshakeError::Io(why)) = error
+    {
+        // TLS reports a rejected certificate like this.
+        return why.kind() == ErrorKind::InvalidData;
+    }
+    matches!(error, ConnectionError::Handshake(HandshakeError::Refused(_)))
 }
 
 /// Tells an address at which nobody listens from one whose node has not answered as asked.

@@ -4,15 +4,18 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     ops::Range,
+    time::Duration,
 };
 
 use cartwheel_client::{
     BootstrapError, BootstrapOptions, Bootstrapped, Client, ConnectionError, NodeId,
     Options as RequestOptions, Spread, bootstrap_cluster,
-    handshake::{HandshakeError, HelloResponse, Kind, greet, read_hello, respond},
+    handshake::{HandshakeError, HelloResponse, Kind, Refused, greet, read_hello, respond},
+    members::Command,
     ports::Reservation,
 };
 use cartwheel_node::{Node, NodeConfig, NodeError, Options, format_store, store_id};
+use cartwheel_protocol::wire_version::Formats;
 use cartwheel_rpc::names;
 use futures::future::join_all;
 use tokio::{
@@ -23,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    changes::{is_member, within},
+    changes::{change, is_member, within},
     cluster::{TIMEOUT, bootstrap_options, page, reserve},
 };
 
@@ -190,7 +193,8 @@ async fn concurrent_bootstraps_create_one_cluster() {
     for number in 0..3 {
         template.waits(number, "cartwheel init").await;
     }
-    let options = BootstrapOptions { if_needed: true, ..bootstrap_options(1) };
+    let options =
+        BootstrapOptions { if_needed: true, caller_wait: Duration::ZERO, ..bootstrap_options(1) };
     let addresses = [1, 2, 2].map(|number| template.address(number));
     let calls = addresses.iter().map(|address| bootstrap_cluster(address, &options, |_| {}));
     let results: Result<Vec<_>, _> = join_all(calls).await.into_iter().collect();
@@ -322,6 +326,54 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
     let options = RequestOptions::bucket("carts").strict();
     let shown = client.cart_with("ann", options).show().await.expect("two owners are there");
     assert_eq!(shown.items.len(), 1);
+}
+
+/// The members had reached the seed, so their next regular probe is half a minute away.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: waits for the members to dial their seed"]
+async fn repeated_bootstrap_of_a_removed_and_rebuilt_seed_finds_the_live_members() {
+    let template = Template::new(4, 1);
+    let starting = template.start_all(0..4);
+    let cluster = template.bootstrap(0, 4).await.expect("it waits").cluster;
+    let mut nodes = all_started(starting).await;
+    let seed = NodeId(nodes[0].status().node);
+    nodes.remove(0).kill().await;
+    let client = Client::connect([template.address(1)]).await.expect("a response");
+    change(&client, Command::Remove(seed)).await;
+    change(&client, Command::Forget(seed)).await;
+
+    std::fs::remove_dir_all(&template.configs[0].data).expect("its disk is lost");
+    let starting = template.start(0);
+    template.waits(0, "waiting for a cluster").await;
+    let timeout = Duration::from_secs(2);
+    let options = BootstrapOptions { if_needed: true, timeout, ..bootstrap_options(1) };
+    let ended = bootstrap_cluster(&template.address(0), &options, |_| {}).await;
+    let why = ended.expect_err("the members are up").to_string();
+    assert!(why.contains(&format!("in cluster {cluster}")), "{why}");
+    starting.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seed_of_an_older_release_blocks_a_bootstrap_until_it_is_upgraded() {
+    let old = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let mut template = Template::new(1, 0);
+    template.configs[0].seed = vec![old.local_addr().expect("an address").to_string()];
+    let refusing = tokio::spawn(async move {
+        while let Ok((mut stream, _)) = old.accept().await {
+            let Ok(hello) = read_hello(&mut stream).await else { continue };
+            let common = Formats { oldest: 1, newest: 2 }.highest_common(hello.formats);
+            let refused = Refused::Formats(common.expect_err("these were never released"));
+            // A caller that has given up probes again.
+            drop(respond(&mut stream, &HelloResponse::Refused(refused)).await);
+        }
+    });
+    let starting = template.start(0);
+    let why = "is up, but cannot be probed (refused: no common format: the node speaks 1 to 2";
+    for words in [why, "upgrade the node"] {
+        template.refuses(0, 1, words).await;
+    }
+    starting.abort();
+    refusing.abort();
 }
 
 /// No seed has the cluster at first, so the seeds can learn of it only from their caller.

@@ -65,7 +65,7 @@ pub(crate) struct Args {
     /// Bootstrap without the seeds and other known nodes that are unreachable
     #[arg(long)]
     despite_silence: bool,
-    /// Succeed if the node already belongs to a cluster, so that scripts can repeat the command
+    /// Succeed if the node has a cluster; otherwise first wait 7 s for a member to contact it
     #[arg(long)]
     if_needed: bool,
     /// The same node, given as a flag [env: CARTWHEEL_NODE]
@@ -118,6 +118,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         patience: if args.expect.is_some() { Duration::ZERO } else { PATIENCE },
         connecting: ConnectOptions { tls: args.certificate.read()?, ..ConnectOptions::default() },
         timeout: args.timeout,
+        ..BootstrapOptions::default()
     };
 
     let began = Instant::now();
@@ -233,8 +234,10 @@ fn failure(address: &str, error: &BootstrapError) -> Failure {
                 format!("{address}: {why} (--if-needed accepts that)"),
             );
         }
+        ConnectionError::Handshake(
+            HandshakeError::Timeout(_) | HandshakeError::Refused(Refused::NotServing(_)),
+        ) => Exit::Unknown,
         ConnectionError::Handshake(HandshakeError::Refused(_)) => Exit::Failed,
-        ConnectionError::Handshake(HandshakeError::Timeout(_)) => Exit::Unknown,
         ConnectionError::Unresolved { .. }
         | ConnectionError::Unreachable { .. }
         | ConnectionError::Insecure { .. } => {

@@ -72,6 +72,7 @@ impl ClusterSpec {
             },
             // An earlier start in the same directory may have been interrupted.
             if_needed: true,
+            caller_wait: Duration::ZERO,
             patience: Duration::ZERO,
             connecting: connecting.clone(),
             timeout: READY_WITHIN,

@@ -142,9 +142,14 @@ pub enum Refused {
         /// The cluster in the hello.
         theirs: ClusterId,
     },
-    /// The two sides have no format version in common.
-    #[error(transparent)]
-    Formats(#[from] DisjointFormats),
+    /// The two sides have no format version in common. `ours` are those of the refusing node.
+    #[error(
+        "no common format: the node speaks {}, the caller {}; upgrade the {}",
+        .0.ours,
+        .0.theirs,
+        if .0.ours.newest < .0.theirs.newest { "node" } else { "caller" }
+    )]
+    Formats(DisjointFormats),
     /// The node's connection limit is reached.
     #[error("the node is at its limit of {0} connections")]
     TooManyConnections(u32),

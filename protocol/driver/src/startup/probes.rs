@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
 };
 
 use cartwheel_protocol::{id::ClusterId, membership::bootstrap::WaitingNode, ring::Member};
@@ -12,6 +12,8 @@ use super::{Answer, Roster};
 
 /// Maximum number of addresses listed in a status message.
 const MAX_LISTED: usize = 4;
+/// The address that Debian's `/etc/hosts` adds to the machine's own name.
+const OWN_NAME_ALIAS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 /// The result of probing one address.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -22,9 +24,11 @@ pub(super) enum ProbeResult {
     Waiting(Box<WaitingNode>),
     /// The address is the probing node's own, as happens when all nodes share one seed list.
     Itself,
-    /// The address accepted the connection, but the handshake was refused, failed or timed out for
-    /// the given reason. A node may be there, and may have a cluster.
+    /// A node has responded, but one side has rejected the other. It may have a cluster.
     Refused(String),
+    /// The address accepted the connection, but the handshake failed or timed out for the given
+    /// reason. A node may be there, and may have a cluster.
+    Failed(String),
     /// The name did not resolve or no connection was established, with the given error.
     Silent(String),
 }
@@ -48,9 +52,10 @@ impl ProbeResult {
             Answer::Serves { cluster, .. } => Self::Cluster(cluster, Listing::Unlisted),
             Answer::Waits(node) if node.member == *me => Self::Itself,
             Answer::Waits(node) => Self::Waiting(node),
+            Answer::Refused(why) => Self::Refused(why),
             Answer::Silent(why) => Self::Silent(why),
             Answer::Failed { .. } | Answer::Roster(_) | Answer::Identity(_) | Answer::Staged => {
-                Self::Refused(answer.into_error())
+                Self::Failed(answer.into_error())
             }
         }
     }
@@ -80,6 +85,11 @@ impl Target {
     /// Returns whether the address is a literal IPv6 address.
     fn is_ipv6(&self) -> bool {
         matches!(self.address.parse(), Ok(SocketAddr::V6(_)))
+    }
+
+    /// Returns whether the address is that of [`OWN_NAME_ALIAS`].
+    fn is_own_name_alias(&self) -> bool {
+        matches!(self.address.parse(), Ok(SocketAddr::V4(at)) if *at.ip() == OWN_NAME_ALIAS)
     }
 }
 
@@ -112,7 +122,7 @@ pub(super) struct Probes(pub(super) Vec<(Target, ProbeResult)>);
 impl Probes {
     /// Combines the results from all addresses of `seed`. Each counts as a seed, except for an
     /// address family that is entirely silent while the other is not: the nodes behind a dual-stack
-    /// name may listen on only one.
+    /// name may listen on only one. Nor need they listen on [`OWN_NAME_ALIAS`].
     pub(super) fn of_seed(seed: &str, mut probed: Vec<(Target, ProbeResult)>) -> Self {
         let is_silent = |result: &ProbeResult| matches!(result, ProbeResult::Silent(_));
         if probed.iter().all(|(_, result)| is_silent(result)) {
@@ -125,6 +135,7 @@ impl Probes {
         let reached = probed.iter().filter(|(_, result)| !is_silent(result));
         let families: BTreeSet<bool> = reached.map(|(target, _)| target.is_ipv6()).collect();
         probed.retain(|(target, _)| families.contains(&target.is_ipv6()));
+        probed.retain(|(target, result)| !(target.is_own_name_alias() && is_silent(result)));
         probed.sort_by(|(one, _), (other, _)| one.cmp(other));
         Self(probed)
     }
@@ -172,6 +183,7 @@ impl Probes {
             ProbeResult::Cluster(..)
             | ProbeResult::Itself
             | ProbeResult::Refused(_)
+            | ProbeResult::Failed(_)
             | ProbeResult::Silent(_) => None,
         })
     }
@@ -198,25 +210,32 @@ impl Probes {
         if let Some(why) = self.conflict() {
             return Some(why);
         }
-        self.0.iter().find_map(|(target, result)| match result {
-            ProbeResult::Cluster(cluster, _) => {
-                Some(format!("{target} belongs to cluster {cluster}"))
+
+        let mut silence = None;
+        for (target, result) in &self.0 {
+            match result {
+                ProbeResult::Cluster(cluster, _) => {
+                    return Some(format!("{target} belongs to cluster {cluster}"));
+                }
+                ProbeResult::Waiting(node) if node.is_bootstrapping => {
+                    return Some(format!("{target} is bootstrapping one"));
+                }
+                ProbeResult::Refused(why) => {
+                    return Some(format!("{target} is up, but cannot be probed ({why})"));
+                }
+                ProbeResult::Failed(why) | ProbeResult::Silent(why) if !despite_silence => {
+                    silence.get_or_insert(format!(
+                        "{target} is unreachable ({why}) and may already have a cluster, whose \
+                         data a new one would lack; start it, or override with --despite-silence"
+                    ));
+                }
+                ProbeResult::Waiting(_)
+                | ProbeResult::Itself
+                | ProbeResult::Failed(_)
+                | ProbeResult::Silent(_) => {}
             }
-            ProbeResult::Waiting(node) if node.is_bootstrapping => {
-                Some(format!("{target} is bootstrapping one"))
-            }
-            ProbeResult::Refused(why) | ProbeResult::Silent(why) if !despite_silence => {
-                let objection = format!(
-                    "{target} is unreachable ({why}) and may already have a cluster, whose data a \
-                     new one would lack; start it, or override with --despite-silence"
-                );
-                Some(objection)
-            }
-            ProbeResult::Waiting(_)
-            | ProbeResult::Itself
-            | ProbeResult::Refused(_)
-            | ProbeResult::Silent(_) => None,
-        })
+        }
+        silence
     }
 
     /// Describes the clusters among which only an operator can choose: several that the seeds
@@ -261,7 +280,8 @@ impl fmt::Display for Probes {
         let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
             ProbeResult::Cluster(cluster, _) => format!("{target} belongs to cluster {cluster}"),
             ProbeResult::Waiting(_) => format!("{target} is also waiting"),
-            ProbeResult::Refused(why) | ProbeResult::Silent(why) => {
+            ProbeResult::Refused(why) => format!("{target} is up, but cannot be probed ({why})"),
+            ProbeResult::Failed(why) | ProbeResult::Silent(why) => {
                 format!("{target} is unreachable ({why})")
             }
             ProbeResult::Itself => String::new(),
@@ -412,8 +432,10 @@ mod tests {
         let silence = against(&[waiting(), silent()]).expect("there may be a cluster");
         assert!(silence.contains("n1:7400") && silence.contains("--despite-silence"), "{silence}");
         assert_eq!(probes(&[waiting(), silent()]).bootstrap_objection(true), None);
-        for result in [member_of(C1), bootstrapping()] {
-            assert!(probes(&[result]).bootstrap_objection(true).is_some());
+        for result in [member_of(C1), bootstrapping(), ProbeResult::Refused("too old".into())] {
+            let probes = probes(&[silent(), result]);
+            let objection = probes.bootstrap_objection(true).expect("it is not silent");
+            assert_eq!(probes.bootstrap_objection(false), Some(objection));
         }
     }
 
@@ -447,6 +469,18 @@ mod tests {
         for objecting in [starting, member_of(C1), bootstrapping()] {
             assert!(of_name(&[waiting()], &[objecting]).bootstrap_objection(false).is_some());
         }
+    }
+
+    #[test]
+    fn silent_alias_of_the_own_host_name_does_not_block_a_bootstrap() {
+        let against = |alias, other| {
+            let target = |address: &str| Target { address: address.into(), source: Source::Seed };
+            let probed = vec![(target("127.0.1.1:7400"), alias), (target("10.0.0.1:7400"), other)];
+            Probes::of_seed("host1:7400", probed).bootstrap_objection(false)
+        };
+        assert_eq!(against(silent(), ProbeResult::Itself), None);
+        assert!(against(ProbeResult::Itself, silent()).is_some());
+        assert!(against(member_of(C1), ProbeResult::Itself).is_some());
     }
 
     #[test]

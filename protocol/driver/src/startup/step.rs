@@ -147,6 +147,8 @@ pub enum Answer {
         /// The error.
         why: String,
     },
+    /// A node has responded to a probe, but one side has rejected the other, for this reason.
+    Refused(String),
     /// The name did not resolve or no connection was established, with this error.
     Silent(String),
 }
@@ -269,7 +271,11 @@ impl Answer {
         match self {
             Self::Serves { cluster, .. } | Self::Roster(Roster { cluster, .. }) => Some(*cluster),
             Self::Failed { cluster, .. } => *cluster,
-            Self::Waits(_) | Self::Identity(_) | Self::Staged | Self::Silent(_) => None,
+            Self::Waits(_)
+            | Self::Identity(_)
+            | Self::Staged
+            | Self::Refused(_)
+            | Self::Silent(_) => None,
         }
     }
 
@@ -282,7 +288,7 @@ impl Answer {
     /// Describes an answer that is not the desired one.
     pub(super) fn into_error(self) -> String {
         match self {
-            Self::Failed { why, .. } | Self::Silent(why) => why,
+            Self::Failed { why, .. } | Self::Refused(why) | Self::Silent(why) => why,
             Self::Serves { .. }
             | Self::Waits(_)
             | Self::Roster(_)
