@@ -1,12 +1,14 @@
 //! Flags, connection and errors that all client commands share.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
-    Client, ClientConfig, ConnectOptions, Error, Options, Refusal, Role, Tls, service::Directory,
+    Client, ClientConfig, ConnectOptions, Connection, Error, Options, Refusal, Role, Tls,
+    service::Directory,
 };
 use cartwheel_protocol::id::ClusterId;
+use futures::future::join_all;
 
 use crate::exit::{Exit, Failure};
 
@@ -23,9 +25,8 @@ pub(crate) const NODE_VARIABLE: &str = "CARTWHEEL_NODE";
 pub(crate) struct Target {
     /// Comma-separated nodes to try, in order [default: 127.0.0.1:7400 to 7404, as in `dev`]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_address,
-        env = NODE_VARIABLE, hide_env_values = true, default_values = DEV_NODES,
-        hide_default_value = true, help_heading = "Connection")]
-    pub(crate) node: Vec<String>,
+        env = NODE_VARIABLE, hide_env_values = true, help_heading = "Connection")]
+    node: Vec<String>,
     /// Refuse nodes of any other cluster than this one, whose id `init` printed
     #[arg(long, value_name = "ID", value_parser = parse_cluster, help_heading = "Connection")]
     cluster: Option<ClusterId>,
@@ -149,10 +150,16 @@ impl Target {
     /// Connects to the first node that answers.
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         let config = ClientConfig { connecting: self.connecting()?, ..ClientConfig::default() };
-        Client::connect_with(self.node.iter().cloned(), config).await.map_err(|error| {
-            if matches!(error, Error::Invalid(_)) {
-                let hint = "correct --node, or choose one with --cluster";
-                return Failure::arguments(format!("{error}; {hint}"));
+        let nodes = if self.node.is_empty() {
+            DEV_NODES.map(String::from).into()
+        } else {
+            self.node.clone()
+        };
+        Client::connect_with(nodes, config).await.map_err(|error| {
+            if let Error::Invalid(why) = &error {
+                let ids = why.split(' ').filter(|word| parse_cluster(word).is_ok());
+                let flags = Vec::from_iter(ids.map(|id| format!("--cluster {id}"))).join(" or ");
+                return Failure::arguments(format!("{why}; correct --node, or choose {flags}"));
             }
             if error.to_string().contains("certificate expired") {
                 return Failure::crashed(format!("{error}; renew it with `cartwheel cert`"));
@@ -177,18 +184,51 @@ impl Target {
         })
     }
 
-    /// Like [`Self::connect`], but refuses a client's certificate before anything is changed.
+    /// Connects for a command that vouches for data. Fails if most of the given addresses may
+    /// belong to a cluster that is down, whose data the one that has responded would lack (I1).
+    pub(crate) async fn connect_to_vouch(&self) -> Result<Client, Failure> {
+        let client = self.connect().await?;
+        let directory = layout_of(&client)?;
+        let given = BTreeSet::from_iter(self.node.iter().map(String::as_str));
+        let mut unknown = given.clone();
+        let members = directory.members.iter().chain(&directory.joining);
+        for member in members.chain(directory.layout().draining()) {
+            unknown.remove(&*member.address);
+        }
+        let is_most = |count: usize| 2 * count > given.len();
+        if self.cluster.is_some() || !is_most(unknown.len()) {
+            return Ok(client);
+        }
+
+        // An unknown address may be another name of a member.
+        let cluster = ClusterId(directory.cluster);
+        let how = &ConnectOptions { cluster: Some(cluster), ..self.connecting()? };
+        let dials = unknown.into_iter().map(|address| async move {
+            Connection::open(address, how).await.is_err().then_some(address)
+        });
+        let silent: Vec<&str> = join_all(dials).await.into_iter().flatten().collect();
+        if !is_most(silent.len()) {
+            return Ok(client);
+        }
+        let why = format!(
+            "cluster {cluster} may be the wrong one: {} are silent, and not its members; nothing \
+             was done, so start those nodes, correct --node, or confirm with --cluster {cluster}",
+            silent.join(", ")
+        );
+        Err(Failure::new(Exit::Unknown, why))
+    }
+
+    /// Like [`Self::connect_to_vouch`], but first refuses a client's certificate.
     pub(crate) async fn connect_as_admin(&self) -> Result<Client, Failure> {
         if self.certificate.read()?.is_some_and(|tls| tls.role() < Role::Admin) {
             return Err(failure(Error::Forbidden));
         }
-        self.connect().await
+        self.connect_to_vouch().await
     }
 
     /// The layout that the first node to answer knows.
     pub(crate) async fn directory(&self) -> Result<Arc<Directory>, Failure> {
-        let client = self.connect().await?;
-        client.directory().ok_or_else(|| Failure::crashed("the node has no layout yet"))
+        layout_of(&self.connect().await?)
     }
 
     /// The options of an operation in a bucket.
@@ -197,6 +237,10 @@ impl Target {
         let options = options.with_timeout(self.timeout);
         if quorum.strict { options.strict() } else { options }
     }
+}
+
+fn layout_of(client: &Client) -> Result<Arc<Directory>, Failure> {
+    client.directory().ok_or_else(|| Failure::crashed("the node has no layout yet"))
 }
 
 /// The failure for an error of the client library: a refusal has failed, an unknown outcome is
@@ -247,10 +291,7 @@ mod tests {
 
     #[test]
     fn all_nodes_of_dev_are_the_default() {
-        let command = <Target as clap::Args>::augment_args(clap::Command::new("status"));
-        let node = command.get_arguments().find(|flag| flag.get_id() == "node").expect("a flag");
-        let defaults = node.get_default_values().iter().map(|node| node.to_string_lossy());
-        assert!(defaults.eq((7400..=7404).map(|port| format!("127.0.0.1:{port}"))));
+        assert!(DEV_NODES.into_iter().eq((7400..=7404).map(|port| format!("127.0.0.1:{port}"))));
     }
 
     #[test]

@@ -103,6 +103,8 @@ fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
                 let is_refused = code != 0 && said.contains("two clusters") && said.contains(&id);
                 assert!(is_refused, "{command}: {code}: {said}");
             }
+            let (_, said) = cartwheel(&["ring", "--node", &nodes]);
+            assert!(said.matches("--cluster ").count() == 2, "{said}");
             let (code, said) = cartwheel(&["wait", "--node", &nodes, "--cluster", &id]);
             assert_eq!(code, 0, "{nodes}: {said}");
         }
@@ -111,6 +113,19 @@ fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
         let alias = member.replace("127.0.0.1", "localhost");
         let (code, said) = cartwheel(&["wait", "--node", &format!("{member},{dead},{alias}")]);
         assert_eq!(code, 0, "{said}");
+
+        // If most addresses are silent and unknown, the real cluster may be down.
+        let (down, _reserved) = reserve();
+        let nodes = format!("{member},{dead},{down}");
+        let dir = tempfile::tempdir().expect("a directory");
+        let to = dir.path().display().to_string();
+        for command in [&["wait"][..], &["backup", "--to", &to], &["expire"]] {
+            let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
+            assert!(code == 2 && said.contains(&dead) && said.contains(&down), "{code}: {said}");
+            let (code, said) =
+                cartwheel(&[command, &["--node", &nodes, "--cluster", &id]].concat());
+            assert_eq!(code, 0, "{command:?}: {said}");
+        }
     });
 }
 

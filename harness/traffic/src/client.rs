@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use cartwheel_client::{Client, ClientConfig, ConnectOptions, Error};
+use cartwheel_client::{Client, ClientConfig, ClusterId, ConnectOptions, Error};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 /// A [`Client`] that is connected when it is first used.
 pub struct LazyClient {
-    options: ConnectOptions,
+    options: Mutex<ConnectOptions>,
     current: Mutex<Arc<Connection>>,
 }
 
@@ -28,13 +28,17 @@ impl Connection {
 impl LazyClient {
     /// Creates a client from the addresses (`HOST:PORT`) of some of a cluster's nodes.
     pub fn new(addresses: Vec<String>, options: ConnectOptions) -> Self {
-        Self { options, current: Mutex::new(Connection::to(addresses)) }
+        Self { options: Mutex::new(options), current: Mutex::new(Connection::to(addresses)) }
     }
 
     /// Gives the client other addresses, as an operator does after all nodes have moved. It is
-    /// connected again when it is next used.
+    /// connected to the same cluster again when it is next used.
     pub fn reconnect(&self, addresses: Vec<String>) {
-        *self.current.lock() = Connection::to(addresses);
+        let mut current = self.current.lock();
+        if let Some(directory) = current.client.get().and_then(Client::directory) {
+            self.options.lock().cluster = Some(ClusterId(directory.cluster));
+        }
+        *current = Connection::to(addresses);
     }
 
     /// Returns how many requests the current client has hedged.
@@ -50,8 +54,8 @@ impl LazyClient {
         Box::pin(async {
             let current = Arc::clone(&self.current.lock());
             let connect = || {
-                let config =
-                    ClientConfig { connecting: self.options.clone(), ..ClientConfig::default() };
+                let connecting = self.options.lock().clone();
+                let config = ClientConfig { connecting, ..ClientConfig::default() };
                 Box::pin(Client::connect_with(&current.addresses, config))
             };
             current.client.get_or_try_init(connect).await.cloned()

@@ -97,6 +97,7 @@ impl Client {
         timeout: Duration,
         call: impl AsyncFnOnce(&Connection) -> Result<T, ConnectionError>,
     ) -> Result<T, Error> {
+        self.routes().check_seeds()?;
         let calling = async {
             let connection = match node {
                 Some(_) => self.routes().member_connection(address, node).await?,

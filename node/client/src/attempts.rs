@@ -37,6 +37,7 @@ pub(crate) async fn execute(
     target: Target,
     policy: Policy,
 ) -> OperationResult {
+    routes.check_seeds()?;
     let routing = Targeted { routes, target, is_first: Cell::new(true) };
     let mut attempts = Attempts::new(request, policy, routes.now());
     let mut running = Running(Vec::new());

@@ -82,13 +82,15 @@ pub(crate) struct Read {
 impl Client {
     /// Connects to a cluster with the default configuration.
     ///
-    /// `addresses` are seed nodes, as `host:port`. The client fetches the layout from the first one
-    /// that responds and discovers the other nodes from it. A host name may stand for several
-    /// nodes, which are all tried unless [`ConnectOptions::address_translator`] is set.
+    /// `addresses` are seed nodes, as `host:port`. The client dials them all, fetches the layout
+    /// from the first one that responds, and discovers the other nodes from it. A host name may
+    /// stand for several nodes, which are all tried unless [`ConnectOptions::address_translator`]
+    /// is set.
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no seed returns a layout, and [`Error::Invalid`] if the
-    /// seeds lead to two clusters. [`ConnectOptions::cluster`] chooses between them.
+    /// seeds lead to two clusters. [`ConnectOptions::cluster`] chooses between them. If a slow seed
+    /// reveals the second cluster after this has returned, all operations fail with that error.
     pub async fn connect(
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, Error> {
@@ -111,9 +113,7 @@ impl Client {
             Routes::new(config.connecting.clone(), seeds).with_local(config.local.clone()),
         );
         let timeout = config.connecting.connect.saturating_add(config.connecting.handshake);
-        let fetched = routes.refresh(timeout.max(Duration::from_secs(5))).await;
-        let directory = fetched.map_err(Error::Unreachable)?;
-        routes.check_seeds(&directory).await?;
+        let directory = routes.connect(timeout.max(Duration::from_secs(5))).await?;
 
         // The name of a dead member may never resolve, so a majority has to suffice.
         let members = directory.members.iter().chain(&directory.joining);

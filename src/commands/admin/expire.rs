@@ -89,7 +89,7 @@ struct LastRun {
 /// Runs `cartwheel expire`.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     block_on(async {
-        let client = args.target.connect().await?;
+        let client = args.target.connect_to_vouch().await?;
         let failed = |why: String| Failure::new(Exit::Failed, why);
         let last = if args.show {
             let last = LastRun::load(&client).await.map_err(|why| failed(why.to_string()))?;

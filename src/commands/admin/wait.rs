@@ -27,7 +27,7 @@ owners. Clients may go on writing. A pending layout change, a draining or unreac
 cut link, a corrupt record and an owner without disk space all delay it. It cannot find silent
 corruption, so take a backup too before you erase a disk.
 
-Exit codes: 0 converged, 2 timed out.")]
+Exit codes: 0 converged, 2 timed out, or most addresses are silent and not members.")]
 pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
@@ -39,13 +39,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let remaining = || args.target.timeout.saturating_sub(began.elapsed());
     let as_json = args.target.json;
     block_on(async {
-        let mut connected = args.target.connect().await;
+        let mut connected = args.target.connect_to_vouch().await;
         if connected.as_ref().is_err_and(is_unreachable) && !as_json {
             output::line("waiting: no node answers yet");
         }
         while connected.as_ref().is_err_and(is_unreachable) && remaining() > RETRY_EVERY {
             sleep(RETRY_EVERY).await;
-            connected = args.target.connect().await;
+            connected = args.target.connect_to_vouch().await;
         }
         let client = connected?;
         let mut last_shown = String::new();

@@ -18,7 +18,7 @@ use std::{
     cmp,
     collections::{BTreeMap, HashSet},
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -43,6 +43,7 @@ use tokio::{runtime::Handle, time::sleep};
 
 use crate::{
     connection::{ConnectOptions, Connection, ConnectionError},
+    error::Error,
     service::{Directory, LocalNode},
     values::Target,
 };
@@ -67,6 +68,10 @@ pub(crate) struct Routes {
     seeds: Vec<String>,
     /// The index of the seed address that is asked for the directory first, modulo their number.
     first_seed: AtomicUsize,
+    /// The cluster that the first dials reached first, and its address.
+    first_reached: OnceLock<(ClusterId, String)>,
+    /// The error of all operations, once one of those dials has reached another cluster.
+    two_clusters: OnceLock<Error>,
     directory: Mutex<Option<Arc<Directory>>>,
     refreshed: Mutex<Option<Instant>>,
     endpoints: Mutex<BTreeMap<String, Arc<Endpoint>>>,
@@ -142,6 +147,8 @@ impl Routes {
             connecting,
             seeds,
             first_seed: AtomicUsize::new(0),
+            first_reached: OnceLock::new(),
+            two_clusters: OnceLock::new(),
             directory: Mutex::default(),
             refreshed: Mutex::default(),
             endpoints: Mutex::default(),
@@ -609,12 +616,30 @@ impl Endpoint {
             Some(connection) => Ok(connection),
             None => Connection::open(&self.address, &connecting).await.map(Arc::new),
         };
-        let opened = opened.map_err(|closed| describe_failed_dial(&closed));
+        let opened = opened.map_err(|closed| self.describe_failed_dial(&closed));
         *self.connection.lock() = opened.clone().ok();
         *self.failed.lock() = opened.is_err().then(Instant::now);
         *self.dialled.lock() = Some((Instant::now(), opened.clone().map(drop)));
         *self.dialling.lock() = None;
         opened
+    }
+
+    /// Describes why a dial failed. Unlike an outage, another cluster may need somebody to act, so
+    /// it is logged when it appears.
+    fn describe_failed_dial(&self, error: &ConnectionError) -> String {
+        let ConnectionError::Handshake(HandshakeError::Refused(Refused::WrongCluster { .. })) =
+            error
+        else {
+            return error.to_string();
+        };
+        let why = format!(
+            "{error}; a client never switches clusters, so if its cluster was replaced, connect \
+             again with a new client"
+        );
+        if self.dialled.lock().as_ref().and_then(|(_, last)| last.as_ref().err()) != Some(&why) {
+            tracing::warn!(address = %self.address, %error, "skipping a node of another cluster");
+        }
+        why
     }
 
     fn mark_failed(&self, why: &str) {
@@ -662,18 +687,6 @@ impl Endpoint {
         let pooled = self.connection.lock();
         pooled.as_ref().filter(|pooled| pooled.is_open() && !pooled.is_outdated()).cloned()
     }
-}
-
-/// Describes why a dial failed. Unlike an outage, a replaced cluster needs the application to act.
-fn describe_failed_dial(error: &ConnectionError) -> String {
-    if let ConnectionError::Handshake(HandshakeError::Refused(Refused::WrongCluster { .. })) = error
-    {
-        return format!(
-            "{error}; a client never switches clusters, so if its cluster was replaced, connect \
-             again with a new client"
-        );
-    }
-    error.to_string()
 }
 
 /// Asks a node for its layout until it answers, no member has its address, or the client is gone.

@@ -64,6 +64,28 @@ async fn client_of_a_replaced_cluster_is_told_to_connect_again() {
     tokio::time::timeout(LONG, advised).await.expect("the error names the remedy");
 }
 
+#[tokio::test]
+async fn second_cluster_at_a_members_address_is_refused_without_waiting_for_a_slow_seed() {
+    let mut cluster = Cluster::start().await;
+    cluster.nodes[0].handshake_latency.set(100 * LONG).unwrap();
+    let stranger = cluster.replace(2, ClusterId(0xbad), node_id(2)).await;
+    stranger.handshake_latency.set(5 * SHORT).unwrap();
+    let mut config = ClientConfig::default();
+    config.connecting.handshake = 100 * LONG;
+
+    // On a stalled machine, `connect` itself may see the second cluster.
+    let refused = async {
+        let client = Client::connect_with(cluster.addresses.clone(), config).await?;
+        while responder(&client, &cluster.addresses[1], None).await.is_ok() {
+            tokio::task::yield_now().await;
+        }
+        client.put(b"k", None, b"v", &Options::default()).await
+    };
+    let why = tokio::time::timeout(LONG, refused).await.unwrap().unwrap_err().to_string();
+    assert!(why.contains(&format!("{CLUSTER} at {}", cluster.addresses[1])), "{why}");
+    assert!(why.contains(&format!("{} at {}", ClusterId(0xbad), cluster.addresses[2])), "{why}");
+}
+
 /// Outdated DNS records: each address in the map leads to another one.
 #[derive(Debug)]
 struct StaleDns(Mutex<BTreeMap<String, String>>);

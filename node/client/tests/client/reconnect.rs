@@ -81,7 +81,7 @@ async fn dial_may_take_longer_than_the_hedge_delay() {
         let connecting =
             ConnectOptions { connect: LONG, handshake: LONG, ..ConnectOptions::default() };
         let config = ClientConfig { connecting, hedge_delay: SHORT, ..ClientConfig::default() };
-        let client = Client::connect_with(cluster.addresses.clone(), config).await.unwrap();
+        let client = Client::connect_with(&cluster.addresses[..1], config).await.unwrap();
         let node = cluster.nodes[1].clone();
         node.handshake_latency.set(6 * SHORT).unwrap();
         node.will([Act::Answer(found(3))]);
@@ -128,11 +128,7 @@ async fn stale_seed_does_not_replace_an_address_that_works() {
         let directory = client.refresh().await.unwrap();
         assert_eq!(*directory.members[0].address, cluster.addresses[0]);
     }
-    assert_ne!(
-        cluster.nodes[1].accepted.load(Ordering::Relaxed),
-        0,
-        "the stale seed was not asked"
-    );
+    assert_ne!(cluster.nodes[1].layouts.load(Ordering::Relaxed), 0, "the stale seed was not asked");
 }
 
 #[tokio::test]

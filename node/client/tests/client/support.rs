@@ -74,6 +74,8 @@ pub(crate) struct Node {
     pub(crate) cancelled: AtomicUsize,
     /// The number of connections that it has accepted.
     pub(crate) accepted: AtomicUsize,
+    /// The number of times that it has reported its layout.
+    pub(crate) layouts: AtomicUsize,
     /// If set, the latency of each handshake.
     pub(crate) handshake_latency: OnceLock<Duration>,
     cut: Notify,
@@ -137,6 +139,7 @@ impl ClientApi for Link {
             asked.notify_one();
             return std::future::pending().await;
         }
+        self.0.layouts.fetch_add(1, Ordering::Relaxed);
         self.0.directory.lock().unwrap().clone()
     }
 
