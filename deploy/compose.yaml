@@ -2,6 +2,8 @@
 #
 #   docker compose -f deploy/compose.yaml up --build --wait
 #
+# Only the first start bootstraps a cluster. If the nodes stay unhealthy later, see `logs init`.
+#
 # The HTTP ports are published on loopback only. They require an access token, which is also the
 # console's password. The nodes share one token file, so create it on any of them:
 #
@@ -53,8 +55,9 @@ services:
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7482:7480"]
     volumes: ["n3:/var/lib/cartwheel", "tokens:/etc/cartwheel/tokens"]
-  # Bootstraps the cluster on the first start. It then idles, because `up --wait` fails if a
-  # container exits, even with status 0.
+  # Bootstraps the cluster, and remembers that in its own volume: nodes that have lost their data
+  # look like new ones. It then idles, because `up --wait` fails if a container exits, even with
+  # status 0.
   init:
     image: cartwheel
     pull_policy: never
@@ -62,7 +65,20 @@ services:
     restart: "no"
     # As process 1, `sleep` would ignore SIGTERM.
     init: true
-    entrypoint: [sh, -c]
-    command: ["cartwheel init n1:7400 --expect 3 --if-needed --timeout 2m && exec sleep infinity"]
+    environment: { CARTWHEEL_NODE: "n1:7400,n2:7400,n3:7400" }
+    volumes: ["init:/var/lib/cartwheel"]
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        if [ ! -e /var/lib/cartwheel/bootstrapped ]; then
+          cartwheel init n1:7400 --expect 3 --if-needed --timeout 2m
+          touch /var/lib/cartwheel/bootstrapped
+          sync /var/lib/cartwheel
+        elif ! timeout 30 sh -c 'until cartwheel ring; do sleep 1; done' >/dev/null 2>&1; then
+          echo "A cluster was bootstrapped before, but none answers. Check the nodes' volumes."
+          echo "If their data is lost for good, create a new, empty cluster with:"
+          echo "  docker compose -f deploy/compose.yaml exec n1 cartwheel init n1:7400 --expect 3"
+        fi
+        exec sleep infinity
 
-volumes: { n1: {}, n2: {}, n3: {}, tokens: {} }
+volumes: { n1: {}, n2: {}, n3: {}, init: {}, tokens: {} }
