@@ -213,9 +213,8 @@ impl Variant {
 
         // The large files of all runs would fill the disk.
         if run.verdict() == Verdict::Valid && !self.spec.args.keep_data {
-            for name in ["data", "nodes"] {
-                dir.remove(&format!("{own_dir}/{name}"))?;
-            }
+            dir.remove(&format!("{own_dir}/data"))?;
+            crate::report::prune(dir, &format!("{own_dir}/nodes"))?;
         }
         Ok(Some(run))
     }
