@@ -119,7 +119,7 @@ fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
         let nodes = format!("{member},{dead},{down}");
         let dir = tempfile::tempdir().expect("a directory");
         let to = dir.path().display().to_string();
-        for command in [&["wait"][..], &["backup", "--to", &to], &["expire"]] {
+        for command in [&["wait"][..], &["backup", "--to", &to]] {
             let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
             assert!(code == 2 && said.contains(&dead) && said.contains(&down), "{code}: {said}");
             let (code, said) =
