@@ -61,8 +61,6 @@ fn changes_of_other_sessions_do_not_fill_a_token() {
 }
 
 #[test]
-fn a_full_list_of_removed_ids_excuses_only_older_additions() {
-    assert!(!may_miss(1, removal("b", 2_047), false));
-    assert!(may_miss(1, removal("b", 2_048), false));
-    assert!(!may_miss(1, removal("0", 2_048), false));
+fn newer_removals_of_other_sessions_excuse_nothing() {
+    assert!(!may_miss(1, removal("b", 2_048), false));
 }

@@ -475,7 +475,7 @@ fn a_read_that_ignores_a_delete_in_the_copy_that_it_counts_is_detected() {
 }
 
 #[test]
-fn a_read_must_apply_the_cancellations_of_a_copy_unless_its_list_is_full() {
+fn a_read_must_apply_the_cancellations_of_a_copy() {
     let tasks = "kind: cart\nowners: 2\nclient: cancel c2.1 at n1, get at n2\nclient: add at n1\n\
                  begins-after: c1.1";
     let cancelled = op(1).add_id(0);
@@ -485,7 +485,7 @@ fn a_read_must_apply_the_cancellations_of_a_copy_unless_its_list_is_full() {
         (2, Vec::new(), vec![cancelled], false),
         (2, Vec::new(), vec![newer], true),
         (2, live.clone(), vec![cancelled], true),
-        (1, live, vec![newer], false),
+        (1, live, vec![newer], true),
     ] {
         let world = warmed_up(&format!("{tasks}\ncancelled: {bound}"));
         let seen = object_at(&world, 0).seen().with(dot(9));

@@ -60,7 +60,7 @@ pub(crate) struct ReapArgs {
 /// Runs `cartwheel reap`.
 pub(crate) fn run(args: &ReapArgs) -> Result<Exit, Failure> {
     block_on(async {
-        let client = args.target.connect().await?;
+        let client = args.target.connect_to_vouch().await?;
         let members = client.members(args.target.timeout).await.map_err(failure)?;
         let rows = reapers(&members, &args.at)?;
         let reaper = Reaper { client, members: &members, args };

@@ -33,8 +33,7 @@ If the cluster cannot start, --from-stores reads its data directories, even corr
 on temporary copies inside the backup directory and never modifies the originals. A directory that
 it cannot open counts as unavailable, and a bucket that it has to omit is named.
 
-Exit codes: 0 done, 1 refused or corrupt, 2 done but acknowledged writes may be missing, or not
-begun because most addresses are silent and not members."
+Exit codes: 0 done, 1 refused or corrupt, 2 it may lack acknowledged writes, or was not begun."
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
