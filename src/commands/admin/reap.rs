@@ -279,6 +279,10 @@ impl Reaper<'_> {
             output::json(&json!({ "runs": runs, "freed": freed }))?;
         } else {
             output::line(format!("freed on all nodes: {freed}"));
+            let age = format_duration(self.args.older_than);
+            output::line(format!(
+                "removals of items added in the last {age} are kept (--older-than)"
+            ));
             if runs.iter().any(|(_, seen)| seen.given_up > 0) {
                 output::line(
                     "keys are skipped while they keep changing, their replicas differ or a clock \
