@@ -9,6 +9,7 @@ use cartwheel_client::{
 };
 use cartwheel_protocol::id::ClusterId;
 use futures::future::join_all;
+use tokio::net::lookup_host;
 
 use crate::exit::{Exit, Failure};
 
@@ -157,9 +158,7 @@ impl Target {
         };
         Client::connect_with(nodes, config).await.map_err(|error| {
             if let Error::Invalid(why) = &error {
-                let ids = why.split(' ').filter(|word| parse_cluster(word).is_ok());
-                let flags = Vec::from_iter(ids.map(|id| format!("--cluster {id}"))).join(" or ");
-                return Failure::arguments(format!("{why}; correct --node, or choose {flags}"));
+                return two_clusters(why);
             }
             if error.to_string().contains("certificate expired") {
                 return Failure::crashed(format!("{error}; renew it with `cartwheel cert`"));
@@ -184,30 +183,33 @@ impl Target {
         })
     }
 
-    /// Connects for a command that vouches for data. Fails if most of the given addresses may
-    /// belong to a cluster that is down, whose data the one that has responded would lack (I1).
+    /// Connects for a command that vouches for data (I1). It waits even for a slow address, and
+    /// fails if that has another cluster, or if most addresses may belong to one that is down.
     pub(crate) async fn connect_to_vouch(&self) -> Result<Client, Failure> {
         let client = self.connect().await?;
-        let directory = layout_of(&client)?;
         let given = BTreeSet::from_iter(self.node.iter().map(String::as_str));
-        let mut unknown = given.clone();
-        let members = directory.members.iter().chain(&directory.joining);
-        for member in members.chain(directory.layout().draining()) {
-            unknown.remove(&*member.address);
-        }
-        let is_most = |count: usize| 2 * count > given.len();
-        if self.cluster.is_some() || !is_most(unknown.len()) {
+        if self.cluster.is_some() || given.len() < 2 {
             return Ok(client);
         }
 
-        // An unknown address may be another name of a member.
+        let directory = layout_of(&client)?;
         let cluster = ClusterId(directory.cluster);
-        let how = &ConnectOptions { cluster: Some(cluster), ..self.connecting()? };
-        let dials = unknown.into_iter().map(|address| async move {
-            Connection::open(address, how).await.is_err().then_some(address)
-        });
-        let silent: Vec<&str> = join_all(dials).await.into_iter().flatten().collect();
-        if !is_most(silent.len()) {
+        let how = self.connecting()?;
+        let opened = join_all(given.iter().map(|address| Connection::open(address, &how))).await;
+        let mut silent = Vec::new();
+        for (address, opened) in given.iter().zip(opened) {
+            match opened.map(|connection| connection.cluster()) {
+                Ok(found) if found == cluster => {}
+                Ok(other) => {
+                    return Err(two_clusters(&format!(
+                        "the addresses lead to two clusters: {cluster} and {other} at {address}"
+                    )));
+                }
+                Err(_) if is_member_address(&directory, address).await => {}
+                Err(_) => silent.push(*address),
+            }
+        }
+        if 2 * silent.len() <= given.len() {
             return Ok(client);
         }
         let why = format!(
@@ -237,6 +239,27 @@ impl Target {
         let options = options.with_timeout(self.timeout);
         if quorum.strict { options.strict() } else { options }
     }
+}
+
+/// Adds the remedy to a message that names two clusters.
+fn two_clusters(why: &str) -> Failure {
+    let ids = why.split(' ').filter(|word| parse_cluster(word).is_ok());
+    let flags = Vec::from_iter(ids.map(|id| format!("--cluster {id}"))).join(" or ");
+    Failure::arguments(format!("{why}; correct --node, or choose {flags}"))
+}
+
+/// Returns whether `address` is that of a listed node, perhaps under another host name.
+async fn is_member_address(directory: &Directory, address: &str) -> bool {
+    let members = directory.members.iter().chain(&directory.joining);
+    let members = members.chain(directory.layout().draining());
+    let listed: Vec<&str> = members.map(|member| &*member.address).collect();
+    if listed.contains(&address) {
+        return true;
+    }
+    // A name that does not resolve matches no other.
+    let resolve = async |name: &str| Vec::from_iter(lookup_host(name).await.into_iter().flatten());
+    let own = resolve(address).await;
+    join_all(listed.into_iter().map(resolve)).await.concat().iter().any(|at| own.contains(at))
 }
 
 fn layout_of(client: &Client) -> Result<Arc<Directory>, Failure> {

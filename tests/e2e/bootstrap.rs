@@ -12,6 +12,7 @@ use cartwheel_client::{
     ports::{self, Reservation},
 };
 use cartwheel_protocol::wire_version::Formats;
+use cartwheel_traffic::proxy::Proxy;
 
 use crate::{
     cluster::{TestCluster, run},
@@ -119,13 +120,26 @@ fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
         let nodes = format!("{member},{dead},{down}");
         let dir = tempfile::tempdir().expect("a directory");
         let to = dir.path().display().to_string();
-        for command in [&["wait"][..], &["backup", "--to", &to]] {
+        for command in [&["wait"][..], &["status"], &["reap"], &["backup", "--to", &to]] {
             let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
             assert!(code == 2 && said.contains(&dead) && said.contains(&down), "{code}: {said}");
             let (code, said) =
                 cartwheel(&[command, &["--node", &nodes, "--cluster", &id]].concat());
-            assert_eq!(code, 0, "{command:?}: {said}");
+            assert!(code == 0 || said.starts_with("not healthy"), "{command:?}: {said}");
         }
+
+        // A client does not wait for a slow address, but these commands must.
+        let slow = Proxy::delaying(stray, Duration::from_millis(200)).expect("a proxy");
+        let (_, said) = cartwheel(&["wait", "--node", &format!("{member},{}", slow.address())]);
+        assert!(said.contains("two clusters"), "{said}");
+
+        // Members that are down are known under their other names too.
+        real.kill(2).await;
+        real.kill(3).await;
+        let addresses = real.nodes.addresses().into_iter();
+        let aliases = Vec::from_iter(addresses.map(|at| format!("localhost:{}", at.port())));
+        let (code, said) = cartwheel(&["status", "--node", &aliases.join(",")]);
+        assert!(code == 1 && said.starts_with("not healthy"), "{code}: {said}");
     });
 }
 

@@ -10,6 +10,7 @@ use cartwheel_rpc::{
     names,
 };
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::{ControlEvent, ControlInbox};
@@ -28,47 +29,61 @@ pub(crate) async fn watch_seeds(
     control: ControlInbox,
 ) {
     let began = Instant::now();
-    let mut watch =
+    let watch =
         SeedWatch::new(identity.node, identity.address.clone(), seeds.clone(), began.elapsed());
+    let watch = Mutex::new(watch);
     let mut next_round = began;
     let mut last_found: BTreeMap<&String, Vec<NodeId>> = BTreeMap::new();
     loop {
-        let is_round = Instant::now() >= next_round;
-        let due = if is_round { watch.due() } else { Vec::new() };
+        let now = Instant::now();
+        let is_round = now >= next_round;
+        let due = if is_round { watch.lock().due() } else { Vec::new() };
         let mut reachable = peers.connected();
         reachable.push(identity.node);
-        for seed in &seeds {
-            let mut nodes = last_found.get(seed).into_iter().flatten();
-            if !due.contains(seed) && nodes.any(|node| reachable.contains(node)) {
-                continue;
-            }
+        let is_lost = |seed: &String| {
+            !last_found.get(seed).into_iter().flatten().any(|node| reachable.contains(node))
+        };
 
-            let (addresses, gone) = watch.resolved(look_up(seed.clone()).await);
-            gone.into_iter().for_each(|gone| control.notify(ControlEvent::Met(gone)));
-
-            let mut found = Vec::new();
-            let mut errors = Vec::new();
-            let probes = addresses.iter().map(|address| probe(address, &identity, &control));
-            for result in join_all(probes).await {
-                match result {
-                    Ok(node) => found.push(node),
-                    Err(closed) => errors.push(closed.to_string()),
-                }
-            }
-            let has_changed = watch.probed(seed, &found);
-            if has_changed && found.is_empty() {
-                tracing::info!(seed, why = errors.join("; "), "a seed is unavailable");
-            } else if has_changed {
-                tracing::info!(seed, "a seed is available");
-            }
-            last_found.insert(seed, found);
-        }
+        // Seeds that hang must not delay the probes of the others.
+        let chosen: Vec<_> =
+            seeds.iter().filter(|seed| due.contains(seed) || is_lost(seed)).collect();
+        let probes = chosen.iter().map(|seed| probe_seed(seed, &watch, &identity, &control));
+        let found = join_all(probes).await;
+        last_found.extend(chosen.into_iter().zip(found));
 
         if is_round {
-            next_round = Instant::now() + watch.end_round(began.elapsed());
+            next_round = Instant::now() + watch.lock().end_round(began.elapsed());
         }
-        sleep_until(next_round.min(Instant::now() + LOST_SEED_INTERVAL)).await;
+        sleep_until(next_round.min(now + LOST_SEED_INTERVAL)).await;
     }
+}
+
+/// Probes all addresses of a seed, and returns the nodes of this cluster that it finds.
+async fn probe_seed(
+    seed: &str,
+    watch: &Mutex<SeedWatch>,
+    identity: &Identity,
+    control: &ControlInbox,
+) -> Vec<NodeId> {
+    let lookup = look_up(seed.to_owned()).await;
+    let (addresses, gone) = watch.lock().resolved(lookup);
+    gone.into_iter().for_each(|gone| control.notify(ControlEvent::Met(gone)));
+
+    let mut found = Vec::new();
+    let mut errors = Vec::new();
+    for result in join_all(addresses.iter().map(|at| probe(at, identity, control))).await {
+        match result {
+            Ok(node) => found.push(node),
+            Err(closed) => errors.push(closed.to_string()),
+        }
+    }
+    let has_changed = watch.lock().probed(seed, &found);
+    if has_changed && found.is_empty() {
+        tracing::info!(seed, why = errors.join("; "), "a seed is unavailable");
+    } else if has_changed {
+        tracing::info!(seed, "a seed is available");
+    }
+    found
 }
 
 /// Looks up the addresses of a name.

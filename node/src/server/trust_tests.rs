@@ -4,6 +4,7 @@
 
 use std::{
     fs::{self, File},
+    io::ErrorKind,
     ops::Range,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -19,7 +20,7 @@ use cartwheel_rpc::{
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
-use tokio::{io::AsyncReadExt, sync::Notify, time::timeout};
+use tokio::{io::AsyncReadExt, net::TcpStream, sync::Notify, time::timeout};
 
 use super::{
     Server,
@@ -142,6 +143,26 @@ async fn wildcard_grants_no_role_to_a_dialler_or_to_a_server() {
             dial(&server.address, &peer_hello(), Some(&dialler.tls()), PATIENCE, PATIENCE).await;
         let error = dialled.unwrap_err().to_string();
         assert!(error.contains(why), "{error}");
+    }
+}
+
+/// A bootstrap may override a seed's silence, but not its refusal.
+#[tokio::test]
+async fn expired_certificate_or_missing_tls_is_a_rejection_and_not_silence() {
+    let ca = ca("own");
+    let expired = Holder::new(&ca, &[NODE], &[&ca]);
+    expired.issue_for(&ca, &[NODE], UNIX_EPOCH..SystemTime::now() - DAY);
+    let secured = Secured::start(&expired);
+    let listener = bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let plain = listener.local_addr().unwrap().to_string();
+    let _server =
+        Server::start(listener, identity(node_id(0), &plain), patient(), Arc::<Node>::default());
+
+    let tls = Holder::new(&ca, &[NODE], &[&ca]).tls();
+    for (address, why) in [(&secured.address, "expired"), (&plain, "does not use TLS")] {
+        let error = tls.dial(TcpStream::connect(address).await.unwrap()).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidData, "{error}");
+        assert!(error.to_string().contains(why), "{error}");
     }
 }
 

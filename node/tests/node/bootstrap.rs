@@ -332,7 +332,13 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: waits for the members to dial their seed"]
 async fn repeated_bootstrap_of_a_removed_and_rebuilt_seed_finds_the_live_members() {
-    let template = Template::new(4, 1);
+    let mut template = Template::new(4, 1);
+    // The members also have seeds that hang, which must not delay their probes.
+    let hanging = join_all((0..12).map(|_| TcpListener::bind("127.0.0.1:0"))).await;
+    for listener in &hanging {
+        let address = listener.as_ref().expect("a port").local_addr().expect("an address");
+        template.configs[1..].iter_mut().for_each(|config| config.seed.push(address.to_string()));
+    }
     let starting = template.start_all(0..4);
     let cluster = template.bootstrap(0, 4).await.expect("it waits").cluster;
     let mut nodes = all_started(starting).await;

@@ -38,7 +38,8 @@ protection once `cartwheel wait` has succeeded.
 
 The column `disk` has the store's size, and an upper bound on removed data yet to be freed.
 
-Exit codes: 0 healthy, 1 not healthy or health unknown, 255 no node responded.")]
+Exit codes: 0 healthy, 1 not healthy or health unknown, 2 most addresses are silent and not members,
+255 no node responded.")]
 pub(crate) struct Args {
     /// Also show the layout, staged changes, and each node's counters and Merkle trees
     #[arg(short, long)]
@@ -50,7 +51,7 @@ pub(crate) struct Args {
 /// Prints the state of every node.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let (members, answers) = block_on(async {
-        let client = args.target.connect().await?;
+        let client = args.target.connect_to_vouch().await?;
         client.states(args.target.timeout).await.map_err(failure)
     })?;
     let Verdict { is_healthy, summary, headline, details } = verdict(&members, &answers);

@@ -26,7 +26,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream, sync::watch};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector,
     rustls::{
-        self, CertificateError, ClientConfig, RootCertStore, ServerConfig,
+        self, AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig,
         crypto::{CryptoProvider, ring},
         pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
         server::{WebPkiClientVerifier, danger::ClientCertVerifier},
@@ -53,6 +53,8 @@ use crate::{
 
 /// The first byte of a TLS connection. That of ours is 0.
 const TLS_HANDSHAKE: u8 = 22;
+/// The fatal alert `protocol_version` (RFC 8446, section 6).
+const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 70];
 
 /// The permissions that a certificate grants. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -241,19 +243,20 @@ impl Tls {
     /// Secures a connection to a node, on its RPC or its HTTP port.
     ///
     /// # Errors
-    /// Returns an error if the connection is lost or the handshake fails.
+    /// Returns an error if the connection is lost or the handshake fails. It has the kind
+    /// `InvalidData` if a node has responded, and either side has rejected the other.
     pub async fn dial(&self, stream: TcpStream) -> io::Result<Stream> {
         // In TLS 1.3 the server's rejection would only arrive after the handshake.
-        self.check_validity().map_err(io::Error::other)?;
+        self.check_validity().map_err(rejection)?;
         let name = ServerName::try_from(Role::Node.name()).map_err(io::Error::other)?;
         let handshake = Handshake::begin(self);
         let stream = TlsConnector::from(handshake.configs.dialler.clone()).connect(name, stream);
-        let stream = handshake.finish(stream.await.map_err(explain_period)?.into())?;
+        let stream = handshake.finish(stream.await.map_err(explain)?.into())?;
 
         // rustls also accepts a wildcard for the name.
         if role(&stream) != Some(Role::Node) {
             let why = format!("the node's certificate lacks the name {}", Role::Node.name());
-            return Err(io::Error::other(why));
+            return Err(rejection(why));
         }
         Ok(stream)
     }
@@ -324,8 +327,12 @@ impl Tls {
     }
 }
 
-/// Rewrites the errors about the period of a node's certificate, which have Unix timestamps.
-fn explain_period(error: io::Error) -> io::Error {
+fn rejection(why: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
+}
+
+/// Rewrites the errors of a dial that have Unix timestamps, or hide their cause.
+fn explain(error: io::Error) -> io::Error {
     let (why, time): (_, &UnixTime) = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
             not_after,
@@ -335,10 +342,13 @@ fn explain_period(error: io::Error) -> io::Error {
             not_before,
             ..
         })) => ("is not valid before", not_before),
+        Some(rustls::Error::AlertReceived(AlertDescription::ProtocolVersion)) => {
+            return rejection("the node does not use TLS");
+        }
         Some(_) | None => return error,
     };
     let time = format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
-    io::Error::other(format!("the node's certificate {why} {time}"))
+    rejection(format!("the node's certificate {why} {time}"))
 }
 
 /// Secures an accepted connection, if this side has certificates.
@@ -346,8 +356,25 @@ fn explain_period(error: io::Error) -> io::Error {
 /// # Errors
 /// Returns an error if the connection is lost, the certificate is untrusted, or time runs out.
 pub async fn accept(tls: Option<&Tls>, stream: TcpStream, timeout: Duration) -> io::Result<Stream> {
-    let Some(tls) = tls else { return Ok(Stream::Plain(stream)) };
-    tokio::time::timeout(timeout, tls.accept(stream)).await.map_err(|_| io::ErrorKind::TimedOut)?
+    let accepting = async {
+        match tls {
+            Some(tls) => tls.accept(stream).await,
+            None => accept_plain(stream).await,
+        }
+    };
+    tokio::time::timeout(timeout, accepting).await.map_err(|_| io::ErrorKind::TimedOut)?
+}
+
+/// Refuses a caller that begins with TLS, in a way that it cannot take for silence.
+async fn accept_plain(mut stream: TcpStream) -> io::Result<Stream> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if first == [TLS_HANDSHAKE] {
+        stream.write_all(&NO_TLS_ALERT).await?;
+        stream.shutdown().await?;
+        return Err(io::Error::other("the caller uses TLS, and this node does not"));
+    }
+    Ok(Stream::Plain(stream))
 }
 
 /// Returns the role of the remote side. Without TLS, it has all permissions.
