@@ -13,6 +13,7 @@ use cartwheel_client::{
 };
 use cartwheel_protocol::wire_version::Formats;
 use cartwheel_traffic::proxy::Proxy;
+use tokio::task::spawn_blocking;
 
 use crate::{
     cluster::{TestCluster, run},
@@ -130,13 +131,14 @@ fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
 
         // A client does not wait for a slow address, but these commands must.
         let slow = Proxy::delaying(stray, Duration::from_millis(200)).expect("a proxy");
-        let (_, said) = cartwheel(&["wait", "--node", &format!("{member},{}", slow.address())]);
-        assert!(said.contains("two clusters"), "{said}");
+        let nodes = format!("{member},{}", slow.address());
+        let asking = spawn_blocking(move || until(&["status", "--node", &nodes], "--cluster"));
+        assert_eq!(asking.await.expect("it is refused"), 254);
 
         // Members that are down are known under their other names too.
+        real.kill(1).await;
         real.kill(2).await;
-        real.kill(3).await;
-        let addresses = real.nodes.addresses().into_iter();
+        let addresses = real.nodes.addresses().iter();
         let aliases = Vec::from_iter(addresses.map(|at| format!("localhost:{}", at.port())));
         let (code, said) = cartwheel(&["status", "--node", &aliases.join(",")]);
         assert!(code == 1 && said.starts_with("not healthy"), "{code}: {said}");
