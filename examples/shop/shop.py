@@ -211,8 +211,13 @@ class Visitor:
 
         view = self.view()
         shown = set(line["add_ids"])
-        if self.may_have_ordered(shown, view):
-            return "?notice=too_late"
+        try:
+            if self.may_have_ordered(shown, view):
+                return "?notice=too_late"
+        except Error:
+            # Only a setting can put an ordered line back, so a removal need not wait.
+            if quantity:
+                raise
         # A setting would revive a line that has been removed or merged.
         before = self.current(line, view)
         if quantity and before:
@@ -228,11 +233,9 @@ class Visitor:
         if view.notes and recipes.possibly_ordered(view.notes, ids - editable):
             return True
         if self.user and not (view.notes and view.notes["owners"]):
-            # No owner of the notes has answered, but those of an order may. If they do not either,
-            # the cart stays writable.
-            with suppress(Error):
-                orders = recipes.orders_after(self.cart, recipes.number(view.order))
-                return any(ids & recipes.add_ids(order) for order in orders)
+            # No owner of the notes has answered, but those of an order may.
+            orders = recipes.orders_after(self.cart, recipes.number(view.order))
+            return any(ids & recipes.add_ids(order) for order in orders)
         return False
 
     def current(self, line, view):

@@ -678,6 +678,18 @@ class Shop(Case):
         self.assertIn("may already be ordered, so we changed nothing", self.browser.html)
         self.assertEqual(stored(self.account), {})
 
+    def test_only_an_update_fails_if_neither_the_notes_nor_the_order_can_be_read(self):
+        self.log_in()
+        self.add("tea")
+        form = self.browser.forms("/set")[0]
+        self.browser.submit("/checkout")
+        with self.faulty(refuse, lambda *request: "notes" in request[2] or is_atomic(*request)):
+            self.server.client.deadline = 0
+            self.assertEqual(self.browser.open("/set", {**form, "quantity": 3}), 503)
+            self.assertEqual(self.browser.open("/set", {**form, "quantity": 0}), 200)
+            self.add("milk")
+        self.assertEqual(stored(self.account), {"milk": 1})
+
     def test_page_makes_two_sloppy_reads_whatever_the_history(self):
         for _ in range(3):
             self.add("tea")
