@@ -96,7 +96,7 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
         return unknown("Set was never read".to_owned());
     };
     let Some(returned) = read.value.elements() else {
-        return unknown(at_event(read.index, &format!("{} is not a collection", read.value)));
+        return unknown(at_event(read.index, &format!("{:#} is not a collection", read.value)));
     };
 
     let returned: BTreeSet<&Value> = returned.into_iter().collect();
@@ -153,7 +153,7 @@ fn intervals(set: &BTreeSet<&Value>) -> Result<String, String> {
     let mut runs: Vec<(i64, i64)> = Vec::new();
     for element in set {
         let Value::Int(number) = element else {
-            return Err(format!("the element {element} is not an integer"));
+            return Err(format!("the element {element:#} is not an integer"));
         };
         match runs.last_mut() {
             Some((_, end)) if end.checked_add(1) == Some(*number) => *end = *number,

@@ -203,7 +203,7 @@ impl Elements {
     }
 
     fn read(&mut self, event: &Event, place: Place, began: Place) -> Result<(), String> {
-        let odd = || at_event(event.index, &format!("{} is not a collection", event.value));
+        let odd = || at_event(event.index, &format!("{:#} is not a collection", event.value));
         let returned = match event.value.elements() {
             Some(returned) => returned,
             None if event.value == Value::Nil => Vec::new(),

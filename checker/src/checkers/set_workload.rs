@@ -96,9 +96,9 @@ impl SetWorkload {
     fn acknowledge(&mut self, process: u64, element: &Value) -> Result<(), String> {
         match self.adding.remove(&process) {
             Some(invoked) if invoked == *element => Ok(()),
-            Some(invoked) => {
-                Err(format!("process {process} invoked add {invoked} but completed add {element}"))
-            }
+            Some(invoked) => Err(format!(
+                "process {process} invoked add {invoked:#} but completed add {element:#}"
+            )),
             None => Err(format!("process {process} had not begun an add")),
         }
     }

@@ -113,7 +113,7 @@ impl<'a> Draft<'a> {
 
     /// Sets a field. Fails if a recognized key has an invalid value.
     pub(crate) fn set(&mut self, key: &str, value: Value) -> Result<(), String> {
-        let wrong = |what: &str, value: &Value| Err(format!("{key} is {value}, not {what}"));
+        let wrong = |what: &str, value: &Value| Err(format!("{key} is {value:#}, not {what}"));
         match (key, value) {
             ("index" | "time" | "error", Value::Nil) => {}
             ("index", Value::Int(index)) if index >= 0 => self.index = index.unsigned_abs(),
@@ -185,7 +185,8 @@ impl<'a> Draft<'a> {
             Process::Named(name)
                 if event_type != EventType::Info && *process != Process::nemesis() =>
             {
-                Err(format!("process is {name:?}, but a client's process must be a number"))
+                let name = Value::from(name.as_str());
+                Err(format!("process is {name:#}, but a client's process must be a number"))
             }
             // The verdict would omit what the harness has recorded.
             Process::Named(name) if name != "harness" && name.eq_ignore_ascii_case("harness") => {

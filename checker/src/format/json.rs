@@ -201,6 +201,7 @@ impl ValueCounter {
         let (place, values) = match (self.place, byte) {
             (Place::String, b'\\') => (Place::Escape, 0),
             (Place::String, b'"') => (Place::Between, 0),
+            (Place::String, 0x7f) => (Place::String, 1),
             (Place::String | Place::Escape, _) => (Place::String, 0),
             (_, b'"') => (Place::String, 1),
             (_, b'[' | b'{') => (Place::Between, COLLECTION_VALUES),

@@ -29,9 +29,9 @@ impl KeyField {
             return Ok(());
         }
         Err(format!(
-            "the field `key` is {key} here and {first} earlier, but no checker reads it; remove it \
-             and write each `value` as [key, value], or for a set checker, give each key its own \
-             file"
+            "the field `key` is {key:#} here and {first:#} earlier, but no checker reads it; \
+             remove it and write each `value` as [key, value], or for a set checker, give each key \
+             its own file"
         ))
     }
 }

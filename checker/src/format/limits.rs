@@ -8,6 +8,7 @@ pub const MAX_DEPTH: usize = 127;
 /// The maximum number of an event's fields.
 pub const MAX_FIELDS: usize = 1_000;
 /// The maximum number of an event's values, including keys. They take about 100 MiB at most.
+/// An unescaped control character counts too, because it takes six bytes when it is printed.
 pub const MAX_VALUES: usize = 2_000_000;
 /// The number of values that a collection counts as, beside its elements.
 pub const COLLECTION_VALUES: usize = 16;
@@ -15,7 +16,7 @@ pub const COLLECTION_VALUES: usize = 16;
 pub(super) fn too_many_values() -> String {
     format!(
         "the event has more than the limit of {MAX_VALUES} values, where a collection counts as \
-         {COLLECTION_VALUES}"
+         {COLLECTION_VALUES} and an unescaped control character as 1"
     )
 }
 

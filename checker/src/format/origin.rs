@@ -1,7 +1,9 @@
 //! The origin of a history's times. Some harnesses record the Unix time, or a monotonic clock whose
 //! origin is arbitrary and may lie in the future.
 
-use crate::history::{Event, Process};
+use std::time::Duration;
+
+use crate::history::{Event, Process, cart};
 
 const SECOND_NS: i64 = 1_000_000_000;
 /// The latest first time that is taken to count from the start of the run.
@@ -26,5 +28,9 @@ impl Origin {
             (event.time.div_euclid(SECOND_NS) - 1).saturating_mul(SECOND_NS)
         });
         event.time = event.time.saturating_sub(origin);
+        if let Some(since) = event.error.as_ref().and_then(cart::parse_down_since) {
+            let since = since.saturating_sub(origin).max(0).unsigned_abs();
+            event.error = Some(cart::down_since(Duration::from_nanos(since)));
+        }
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn require_known(version: &Value) -> Result<(), String> {
         ));
     }
     if !matches!(version, Value::Int(1..)) {
-        return Err(format!("{FIELD} is {version}, not a whole number from 1"));
+        return Err(format!("{FIELD} is {version:#}, not a whole number from 1"));
     }
     Ok(())
 }

@@ -160,17 +160,17 @@ impl CartValue {
     pub(crate) fn new(operation: CartOperation, value: &Value) -> Result<Self, String> {
         let pair = value.elements();
         let Some([cart, inner]) = pair.as_deref() else {
-            return Err(format!("{value} is not a pair of a cart and a value"));
+            return Err(format!("{value:#} is not a pair of a cart and a value"));
         };
         let Value::Text(cart) = cart else {
-            return Err(format!("the cart {cart} is not a string"));
+            return Err(format!("the cart {cart:#} is not a string"));
         };
         let cart = cart.clone();
         Ok(match operation {
             CartOperation::Add => Self::Add { cart, item: item(inner)? },
             CartOperation::Cancel => Self::Cancel { cart, add_ids: add_ids(inner)? },
             CartOperation::Change if !is_change(inner) => {
-                return Err(format!("{inner} is not a map with the keys cancel and add"));
+                return Err(format!("{inner:#} is not a map with the keys cancel and add"));
             }
             CartOperation::Change => Self::Change {
                 cart,
@@ -237,7 +237,7 @@ impl Shown {
     pub(crate) fn new(value: &Value) -> Result<Self, String> {
         let lines = value.entry("lines").and_then(Value::elements);
         let lines =
-            lines.ok_or_else(|| format!("shown is {value}, not a map with a list of lines"))?;
+            lines.ok_or_else(|| format!("shown is {value:#}, not a map with a list of lines"))?;
         Ok(Self {
             lines: lines.into_iter().map(line).collect::<Result<_, _>>()?,
             is_degraded: flag(value, "degraded")?,
@@ -301,10 +301,10 @@ fn given<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 fn add_ids(value: &Value) -> Result<Vec<String>, String> {
-    let elements = value.elements().ok_or_else(|| format!("{value} is not a list of add_ids"))?;
+    let elements = value.elements().ok_or_else(|| format!("{value:#} is not a list of add_ids"))?;
     let text = |element: &&Value| {
         let Value::Text(add_id) = element else {
-            return Err(format!("the add_id {element} is not a string"));
+            return Err(format!("the add_id {element:#} is not a string"));
         };
         Ok(add_id.clone())
     };
@@ -315,7 +315,7 @@ fn items(value: &Value) -> Result<Option<Vec<Item>>, String> {
     if *value == Value::Nil {
         return Ok(None);
     }
-    let elements = value.elements().ok_or_else(|| format!("{value} is not a list of items"))?;
+    let elements = value.elements().ok_or_else(|| format!("{value:#} is not a list of items"))?;
     elements.into_iter().map(item).collect::<Result<_, _>>().map(Some)
 }
 
@@ -332,7 +332,7 @@ fn item(value: &Value) -> Result<Item, String> {
 fn line(value: &Value) -> Result<Line, String> {
     let add_ids = given(value, "add_ids").map_or(Ok(Vec::new()), add_ids)?;
     if add_ids.is_empty() {
-        return Err(format!("the line {value} has no add_ids"));
+        return Err(format!("the line {value:#} has no add_ids"));
     }
     Ok(Line {
         sku: text(value, "sku")?,
@@ -345,7 +345,7 @@ fn line(value: &Value) -> Result<Line, String> {
 fn text(map: &Value, name: &str) -> Result<String, String> {
     match map.entry(name) {
         Some(Value::Text(text)) => Ok(text.clone()),
-        _ => Err(format!("the item {map} has no string {name}")),
+        _ => Err(format!("the item {map:#} has no string {name}")),
     }
 }
 
@@ -358,13 +358,13 @@ fn quantity<T: TryFrom<i64>>(map: &Value) -> Result<T, String> {
         Some(Value::Int(number)) => T::try_from(*number).ok(),
         _ => None,
     };
-    quantity.ok_or_else(|| format!("the item {map} has no valid quantity"))
+    quantity.ok_or_else(|| format!("the item {map:#} has no valid quantity"))
 }
 
 fn flag(map: &Value, name: &str) -> Result<bool, String> {
     match given(map, name) {
         None => Ok(false),
         Some(Value::Bool(is_set)) => Ok(*is_set),
-        Some(other) => Err(format!("{name} is {other}, not true or false")),
+        Some(other) => Err(format!("{name} is {other:#}, not true or false")),
     }
 }

@@ -44,8 +44,9 @@ impl Request<Value> {
             return Ok((&Value::Nil, request));
         }
         let parsed = pair(value).and_then(|(key, argument)| Some((key, parse(argument)?)));
-        parsed
-            .ok_or_else(|| format!("the value of a {f} is {value}, not {shape} or [key, {shape}]"))
+        parsed.ok_or_else(|| {
+            format!("the value of a {f} is {value:#}, not {shape} or [key, {shape}]")
+        })
     }
 }
 

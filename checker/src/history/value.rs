@@ -8,12 +8,16 @@ use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     fmt,
+    io::Write as _,
 };
 
 use serde::{
     de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor},
     ser::{Serialize, SerializeMap, Serializer},
 };
+
+/// The length at which a message cuts a value.
+const MAX_QUOTED_BYTES: usize = 150;
 
 /// A value of JSON or EDN. Ordered and hashable, so that it can be an element of a checked set.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -121,16 +125,26 @@ impl Value {
         !matches!(self, Self::Vector(_) | Self::Set(_) | Self::Map(_))
     }
 
+    /// Returns the first `max_bytes` of the value's EDN if it is longer, without printing the rest.
+    pub fn cut_to(&self, max_bytes: usize) -> Option<String> {
+        let mut buffer = vec![0; max_bytes];
+        write!(buffer.as_mut_slice(), "{self}").err()?;
+        Some(buffer.utf8_chunks().next()?.valid().to_owned())
+    }
+
     /// Converts a JSON object key to a keyword if it is a valid one, and otherwise to a string.
     pub(crate) fn key(name: String) -> Self {
         if is_keyword(&name) { Self::Keyword(name) } else { Self::Text(name) }
     }
 }
 
-/// Formats the value as EDN.
+/// Formats the value as EDN. For messages, `{:#}` gives only the beginning of a long one.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_value(f, self)
+        match f.alternate().then(|| self.cut_to(MAX_QUOTED_BYTES)).flatten() {
+            Some(beginning) => write!(f, "{beginning}…"),
+            None => write_value(f, self),
+        }
     }
 }
 

@@ -402,7 +402,9 @@ fn times_from_another_origin_count_from_the_start_of_the_run() {
     for (origin, start) in [(0, 0), (59 * S, 59 * S), (1_800_000_000 * S, S), (-7_000 * S, S)] {
         let history = |start| {
             let times = [-1, start + 500, start + 400, -1, start + 90 * S];
-            times.map(|time| Event::nemesis("kill", "n1").at(0, time)).to_vec()
+            let mut events = times.map(|time| Event::nemesis("kill", "n1").at(0, time));
+            events[4].error = Some(vec!["down-since".into(), Value::Int(start + 9 * S)].into());
+            events.to_vec()
         };
         assert_eq!(read("h", &as_edn(&history(origin))), Ok(history(start)));
     }

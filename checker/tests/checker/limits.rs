@@ -56,6 +56,9 @@ fn number_of_values_is_limited() {
     let cause = "more than the limit of 2000000 values";
     assert_refused(with_scalars(COLLECTION_VALUES - 7), cause);
 
+    let controls = format!("\"{}\"", "\x7f".repeat(MAX_VALUES));
+    assert_refused(errors(&[("value".to_owned(), controls)]), cause);
+
     let keys = String::from_iter((0..200).map(|key| format!(":{key} 0 ")));
     let copied_namespace = format!("#:{}{{{keys}}}", "n".repeat(1 << 20));
     assert_refused([read("h.edn", copied_namespace.as_bytes()).err()], cause);
@@ -72,6 +75,6 @@ fn endless_event_is_refused() {
 fn error_does_not_quote_all_of_a_long_value() {
     for error in errors(&[("time".to_owned(), format!("\"{}\"", "é".repeat(10_000)))]) {
         let error = error.expect("an error");
-        assert!(error.len() < 500 && error.contains("not a whole number"), "{error}");
+        assert!(error.len() < 500 && error.contains("é…, not a whole number"), "{error}");
     }
 }

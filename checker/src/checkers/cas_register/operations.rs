@@ -54,7 +54,7 @@ impl Counts {
         for key in self.by_key.keys().filter(|key| matches!(key, Value::Int(_))) {
             let text = Value::Text(key.to_string());
             if self.by_key.contains_key(&text) {
-                return Err(format!("the keys {key} and {text} differ only in their type"));
+                return Err(format!("the keys {key:#} and {text:#} differ only in their type"));
             }
         }
         Ok(())
@@ -100,8 +100,8 @@ impl Types {
         };
         match self.read.iter().find(is_foreign) {
             Some(value) if !self.written.is_empty() => Err(format!(
-                "a read returned {value}, but no written value has that type; record values alike \
-                 in both, or give the initial value with --initial"
+                "a read returned {value:#}, but no written value has that type; record values \
+                 alike in both, or give the initial value with --initial"
             )),
             Some(_) | None => Ok(()),
         }
@@ -208,7 +208,7 @@ impl Pairing {
         let has_key = *key != Value::Nil;
         if has_key != self.remaining.is_some() {
             let has = if has_key { "has a key" } else { "has no key" };
-            return Err(format!("the value {} {has}, unlike the earlier ones", event.value));
+            return Err(format!("the value {:#} {has}, unlike the earlier ones", event.value));
         }
 
         let operations = self.keys.entry(key.clone()).or_default();

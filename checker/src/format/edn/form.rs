@@ -151,7 +151,7 @@ impl<R: BufRead> Parser<'_, R> {
         let mut elements = BTreeSet::new();
         while let Some(element) = self.maybe_element(b'}')? {
             if let Some(twice) = elements.replace(element) {
-                return Err(self.syntax_error(&format!("a set has the element {twice} twice")));
+                return Err(self.syntax_error(&format!("a set has the element {twice:#} twice")));
             }
         }
         Ok(Value::Set(elements))
@@ -170,7 +170,7 @@ impl<R: BufRead> Parser<'_, R> {
             }
             let value = self.form()?;
             if entries.contains_key(&key) {
-                let name = key.name().map_or_else(|| key.to_string(), str::to_owned);
+                let name = key.name().map_or_else(|| format!("{key:#}"), str::to_owned);
                 return Err(self.malformed(duplicate_key(&name)));
             }
             entries.insert(key, value);
@@ -218,7 +218,8 @@ impl<R: BufRead> Parser<'_, R> {
         self.source.next_if(|_| true)?.ok_or_else(|| self.truncated())
     }
 
-    fn text(&self, bytes: Vec<u8>) -> Result<String, ReadError> {
+    fn text(&mut self, bytes: Vec<u8>) -> Result<String, ReadError> {
+        self.count(bytes.iter().filter(|byte| byte.is_ascii_control()).count())?;
         String::from_utf8(bytes).map_err(|_| self.malformed("not UTF-8".to_owned()))
     }
 

@@ -114,7 +114,7 @@ fn to_event(form: Value, position: u64) -> Result<Event, String> {
     let mut event_value = Value::Nil;
     for (key, value) in map {
         let Some(name) = key.name() else {
-            return Err(format!("the key {key} is neither a keyword nor a string"));
+            return Err(format!("the key {key:#} is neither a keyword nor a string"));
         };
         event.mark_seen(name)?;
         match name {

@@ -20,6 +20,9 @@ use crate::words::{counted, listed};
 /// The maximum number of nodes by which a side of a partition is named.
 const MAX_LISTED: usize = 6;
 
+/// The maximum length of a value that is analyzed. Each is copied several times, and kept.
+const MAX_VALUE_BYTES: usize = 1 << 20;
+
 /// The nouns for the events whose names do not make one.
 const NOUNS: [(&str, &str); 12] = [
     ("power-off", "power loss"),
@@ -67,7 +70,10 @@ impl Faults {
     /// Takes the next event of the nemesis. As in Jepsen, each may be recorded twice: before and
     /// after it takes effect. A fault begins at the second record, because a node may acknowledge
     /// writes until then.
-    pub(crate) fn observe(&mut self, event: Event) {
+    pub(crate) fn observe(&mut self, mut event: Event) {
+        if let Some(beginning) = event.value.cut_to(MAX_VALUE_BYTES) {
+            event.value = format!("{beginning} …").into();
+        }
         let Event { f, value, time, .. } = &event;
         if !is_fault_event(f) {
             return;
@@ -138,7 +144,9 @@ impl Fault {
         let kind = kind.to_owned();
 
         let mut fault = Self { kind, nodes: Vec::new(), from_ns, to_ns: None, begin: (f, value) };
-        if fault.kind != "partition" {
+        if matches!(fault.kind.as_str(), "kill" | "pause") {
+            fault.nodes = targets(fault.value());
+        } else if fault.kind != "partition" {
             let mut mentions = BTreeMap::new();
             count_nodes(fault.value(), &mut mentions);
             let max = mentions.values().max();
@@ -249,6 +257,17 @@ fn side(nodes: &[&str]) -> String {
 /// The name with which a value begins: the shape of a partition, or the name of a command.
 fn first_name(value: &Value) -> Option<&str> {
     value.elements()?.first()?.name()
+}
+
+/// Returns the nodes of a kill or a pause: one, a list, or as in Jepsen the keys of a map. A name
+/// without a digit may be no node's, such as `all`.
+fn targets(value: &Value) -> Vec<String> {
+    let keys = if let Value::Map(results) = value { Some(results.keys().collect()) } else { None };
+    let values = keys.or_else(|| value.elements()).unwrap_or_else(|| vec![value]);
+    let is_node = |name: &&str| name.contains(char::is_numeric) && !name.contains(' ');
+    let mut nodes = Vec::from_iter(values.into_iter().filter_map(Value::name).filter(is_node));
+    nodes.sort_by_key(|node| (node.len(), *node));
+    nodes.into_iter().map(str::to_owned).collect()
 }
 
 /// Counts how often a value names each node. A map of links names a node once for each link.

@@ -208,6 +208,21 @@ fn partition_is_named_by_its_sides_only_if_it_has_two() {
 }
 
 #[test]
+fn kill_names_its_nodes_unless_its_value_is_huge() {
+    let huge = format!(r#"["n1", "{}"]"#, "x".repeat(1 << 20));
+    for (value, name) in [
+        (r#""db-1""#, "the kill of db-1"),
+        (r#"{"db-10": "killed", "db-2": ["pid-7"]}"#, "the kill of db-2 and db-10"),
+        (r#""all""#, "the kill"),
+        (&huge, "the kill"),
+    ] {
+        let value: Value = serde_json::from_str(value).expect("JSON");
+        let history = History::new([Event::nemesis("kill", value)], &[]);
+        assert_eq!(history.faults.all()[0].to_string(), name);
+    }
+}
+
+#[test]
 fn serving_node_replaces_the_first_choice() {
     let mut script = Script::default();
     script.load(|ms, _| ms < 4_000);

@@ -101,7 +101,7 @@ impl Entry {
             Model::Set => Content::of_set(event),
         };
         let content =
-            content.unwrap_or_else(|| Content::labelled(format!("{} {}", event.f, event.value)));
+            content.unwrap_or_else(|| Content::labelled(format!("{} {:#}", event.f, event.value)));
 
         let mut entry = Self { client, position, completed_at, invocation, completion, content };
         let flags = [
@@ -187,7 +187,7 @@ impl Content {
         match (event.f.as_str(), event.event_type) {
             ("add", _) => {
                 let added = Some(element_name(&event.value));
-                Some(Self { added, ..Self::labelled(format!("add {}", event.value)) })
+                Some(Self { added, ..Self::labelled(format!("add {:#}", event.value)) })
             }
             ("read", EventType::Ok) => {
                 let elements = event.value.elements().unwrap_or_default();

@@ -58,6 +58,7 @@ impl Fault {
     pub(super) fn of_history(faults: &Faults, contacted: &BTreeSet<String>) -> Vec<Self> {
         let mut known = contacted.clone();
         known.extend(faults.all().iter().flat_map(|it| it.cut_links()).flatten().map(excerpt));
+        known.extend(faults.all().iter().flat_map(|it| &it.nodes).map(|node| excerpt(node)));
 
         let mut all = Vec::new();
         for recorded in faults.all() {

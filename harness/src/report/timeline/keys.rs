@@ -174,7 +174,7 @@ impl Operation {
         let [from, to] = entry.span();
         let error = entry.completion.as_ref().and_then(|event| event.error.as_ref());
         let error =
-            error.map(|error| error.name().map_or_else(|| error.to_string(), str::to_owned));
+            error.map(|error| error.name().map_or_else(|| format!("{error:#}"), str::to_owned));
         let returned = entry.content.returned.as_ref().map(|items| {
             ranges(items.iter().filter_map(|item| by_item.get(item.as_str())).flatten().collect())
         });
