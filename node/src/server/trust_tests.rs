@@ -299,7 +299,9 @@ async fn connections_of_a_distrusted_ca_are_drained_and_closed() {
         files.trust(&[&new]);
         let ended = timeout(PATIENCE, peer.read_u8()).await.expect("the peer is disconnected");
         assert!(ended.is_err());
-        assert!(client.status(PATIENCE).await.is_err());
+        // Each connection learns of the new files by itself.
+        let served = async { while client.status(PATIENCE).await.is_ok() {} };
+        timeout(PATIENCE, served).await.expect("the client is refused");
         let refused = client.request(&request, PATIENCE).await;
         assert_eq!(refused, Attempt::Rejected(RequestError::ShuttingDown));
         release.notify_one();
