@@ -7,6 +7,7 @@
 //! `entry_trace` observe the result.
 
 mod adversary;
+mod barriers;
 mod calls;
 mod checks;
 mod clocks;
@@ -14,6 +15,7 @@ mod commands;
 pub(crate) mod entry_trace;
 mod expiry;
 pub(crate) mod links;
+mod liveness;
 mod member_trace;
 mod neighbours;
 mod new_buckets;
@@ -51,12 +53,14 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-pub use self::checks::BarrierCall;
+pub use self::barriers::BarrierCall;
 use self::{
-    checks::{Barriers, Listings, Outages, Probes, Rounds, Transfers},
+    barriers::Barriers,
+    checks::{Listings, Probes, Rounds, Transfers},
     entry_trace::Watch,
     expiry::Expiries,
     links::{Traffic, Wire},
+    liveness::Outages,
     peers::Outside,
     scripted::Part,
 };

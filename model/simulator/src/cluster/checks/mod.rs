@@ -2,16 +2,12 @@
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
 //! check the claims that nodes make, the driver's duties, identity, write availability, refusals,
-//! reap rounds, membership changes, agreement on views, barriers, progress during an outage, repair
-//! under continuous writes, and the cost of transfers.
+//! reap rounds, membership changes, agreement on views, and the cost of transfers.
 
-mod barriers;
-mod busy_trees;
 mod changes;
 mod claims;
 mod duties;
 mod identity;
-mod progress;
 mod quorums;
 mod refusals;
 mod rounds;
@@ -32,10 +28,8 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-pub use self::barriers::BarrierCall;
 pub(crate) use self::{
-    barriers::Barriers, changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds,
-    transfers::Transfers, views::Known,
+    changes::Listings, quorums::Probes, rounds::Rounds, transfers::Transfers, views::Known,
 };
 use super::{Cluster, commands::SPARE_BUCKET, entry_trace::shows, new_buckets::template_of};
 use crate::host::{Host, with_node_names};
@@ -82,7 +76,7 @@ impl Copies for Disks<'_> {
 
 /// The object of a record, unless it is empty. A fallback stores the empty object as the hint of a
 /// delete without a context, and keeps it if it becomes an owner. That is the same as no record.
-fn object_of(stored: &Stored) -> Option<&Object> {
+pub(super) fn object_of(stored: &Stored) -> Option<&Object> {
     match stored {
         Stored::Found(record) => Some(&record.object).filter(|object| **object != Object::new()),
         Stored::Absent | Stored::Corrupt => None,

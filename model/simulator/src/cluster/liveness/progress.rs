@@ -17,10 +17,9 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::object_of;
 use crate::{
     DiskSpeed, DriverSettings, Link, Network,
-    cluster::{Cluster, Purpose},
+    cluster::{Cluster, Purpose, checks::object_of},
     host::Host,
 };
 

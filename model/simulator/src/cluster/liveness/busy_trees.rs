@@ -13,10 +13,10 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 
-use super::{object_of, progress::PATIENCE_US};
+use super::progress::PATIENCE_US;
 use crate::{
     Cut, Link,
-    cluster::{Cluster, requests::unique_id},
+    cluster::{Cluster, checks::object_of, requests::unique_id},
 };
 
 /// The partition of the missed write.
@@ -29,7 +29,7 @@ const MAX_PERIODS: u64 = 8;
 
 impl Cluster {
     /// Checks a quiet cluster, if its nodes defer busy trees and its settings ask for clones.
-    pub(super) fn check_busy_trees(&mut self) -> Result<(), Violation> {
+    pub(crate) fn check_busy_trees(&mut self) -> Result<(), Violation> {
         if !self.settings.checks_liveness || self.settings.core.anti_entropy_busy_ms == 0 {
             return Ok(());
         }
