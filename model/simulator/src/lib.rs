@@ -59,7 +59,7 @@ pub use cartwheel_properties::{Behaviour, Property, Share, Violation, panics};
 pub use cluster::{
     BarrierCall, Cluster, Counts, Observed, REPLICATION_PATHS,
     entry_trace::{EntryEvent, Subject},
-    links::{Cut, Link, Traffic},
+    network::{Cut, Link, Traffic},
     scripted,
 };
 pub use event::RequestOutcome;

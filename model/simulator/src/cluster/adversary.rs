@@ -5,7 +5,7 @@
 //! more frequent and injects faults inside them, like FoundationDB's `BUGGIFY` but from outside the
 //! core. It pauses while the cluster is expected to become quiet.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
@@ -48,11 +48,22 @@ pub(super) const RELEASE_AT_VIEW: f64 = 0.2;
 /// The chance that a withheld message is released when its receiver reaps a record.
 pub(super) const RELEASE_AT_REAP: f64 = 0.2;
 
+/// What the adversary remembers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AdversaryState {
+    pub(super) is_paused: bool,
+    /// Whether its next pause is permanent. Otherwise a client's write ends a pause.
+    pub(super) is_retired: bool,
+    has_lost_power: bool,
+    /// The messages that it withholds from each host, with their senders.
+    withheld: BTreeMap<usize, Vec<(NodeId, Envelope)>>,
+}
+
 impl Cluster {
     /// Pauses the adversary until a client writes again.
     pub fn pause_adversary(&mut self) {
         let _guard = self.enable_mutant();
-        if std::mem::replace(&mut self.is_adversary_paused, true)
+        if std::mem::replace(&mut self.adversary.is_paused, true)
             || self.settings.adversary.is_none()
         {
             return;
@@ -77,7 +88,7 @@ impl Cluster {
     /// write, and upgrades every node for good.
     pub fn retire_adversary(&mut self) {
         let _guard = self.enable_mutant();
-        self.may_adversary_resume = false;
+        self.adversary.is_retired = true;
         (0..self.hosts.len()).for_each(|host| self.upgrade(host));
     }
 
@@ -93,7 +104,7 @@ impl Cluster {
     }
 
     pub(super) fn adversary(&self) -> Option<Adversary> {
-        self.settings.adversary.filter(|_| !self.is_adversary_paused)
+        self.settings.adversary.filter(|_| !self.adversary.is_paused)
     }
 
     /// Returns the extra delay of a message in microseconds, or `None` to drop it. The adversary
@@ -141,7 +152,7 @@ impl Cluster {
             return false;
         }
         let mut rng = self.random(Purpose::Adversary, to as u64);
-        let withheld = self.withheld.entry(to).or_default();
+        let withheld = self.adversary.withheld.entry(to).or_default();
         if rng.below(1_000_000) >= chance_ppm || withheld.len() == MAX_WITHHELD {
             return false;
         }
@@ -161,14 +172,14 @@ impl Cluster {
 
     /// Releases each message that is withheld from a host with this probability.
     pub(super) fn release_withheld(&mut self, to: usize, probability: f64) {
-        let Some(mut withheld) = self.withheld.remove(&to) else { return };
+        let Some(mut withheld) = self.adversary.withheld.remove(&to) else { return };
         let mut rng = self.random(Purpose::Adversary, to as u64);
         let released: Vec<_> = withheld.extract_if(.., |_| rng.chance(probability)).collect();
         for (from, envelope) in released {
             let at_us = self.now_us + rng.below(MAX_RELEASE_DELAY_US);
             self.events.add(at_us, Event::Envelope { to, from, envelope, is_stale: true });
         }
-        self.withheld.insert(to, withheld);
+        self.adversary.withheld.insert(to, withheld);
     }
 
     /// Randomly schedules a crash, power loss or rollback after a node has saved a view or a vote.
@@ -242,12 +253,12 @@ impl Cluster {
         let has_acted = match fault {
             TargetedFault::Crash => self.restart(of.host),
             TargetedFault::PowerLoss => {
-                self.has_lost_power = true;
+                self.adversary.has_lost_power = true;
                 (0..self.hosts.len()).filter(|host| self.restart(*host)).count() > 0
             }
             TargetedFault::Corrupt(key) => self.corrupt_record(of.host, key),
             // A new change would complete, and so hide, a vote left pending by the power loss.
-            TargetedFault::Change => !self.has_lost_power && self.change_layout(of.host),
+            TargetedFault::Change => !self.adversary.has_lost_power && self.change_layout(of.host),
             TargetedFault::EarlyWrite(template) => {
                 return self.write_to_new_bucket(of.host, *template);
             }

@@ -37,7 +37,7 @@ impl Cluster {
     /// Tells a node that a client has stopped waiting. A write that has started continues.
     pub fn abandon(&mut self, host: usize, number: u64) {
         let _guard = self.enable_mutant();
-        self.client_zones.remove(&number);
+        self.network.client_zones.remove(&number);
         let Some(process) = self.hosts.get_mut(host).and_then(|at| at.process.as_mut()) else {
             return;
         };

@@ -37,7 +37,7 @@ impl Cluster {
         let Some(view) = process.membership.view().cloned() else { return };
 
         let mut changes = self.clean_up(&process.membership, &view, &staged);
-        if !self.is_adversary_paused {
+        if !self.adversary.is_paused {
             let mut rng = self.random(Purpose::Adversary, host as u64);
             if rng.below(1_000_000) >= chance_ppm {
                 return;
@@ -137,7 +137,7 @@ impl Cluster {
         // joiner blocks its own, so withdraw their joins instead.
         let dead: Vec<_> = newest.members().iter().filter(is_dead).map(|of| of.id).collect();
         let may_block = dead.len() > 1 || !Plan::below_quorum(newest, &dead).is_empty();
-        if self.is_adversary_paused && may_block {
+        if self.adversary.is_paused && may_block {
             let joins = view.change().commands.iter().filter(|staged| {
                 let StagedChange::Change { command, .. } = &staged.change else { return false };
                 matches!(command, Command::Join(member) if is_dead(&member))

@@ -27,7 +27,7 @@ use cartwheel_protocol::{
 use super::{
     BarrierCall, Cluster, Purpose,
     clocks::MAX_ERROR_MS,
-    links::{Cut, Link},
+    network::{Cut, Link},
 };
 use crate::{event::RequestOutcome, host::Process, store::Compared};
 
@@ -108,13 +108,13 @@ impl Cluster {
         let mut rng = self.random(Purpose::Expiry, 0);
 
         let is_over =
-            |(_, until_us): &mut (_, u64)| self.is_adversary_paused || self.now_us >= *until_us;
+            |(_, until_us): &mut (_, u64)| self.adversary.is_paused || self.now_us >= *until_us;
         if let Some((side, _)) = self.expiries.split.take_if(is_over) {
             self.set_cut(&side, None);
         }
 
         let wrong = usize::from(self.settings.seed.is_multiple_of(3));
-        if self.is_adversary_paused {
+        if self.adversary.is_paused {
             // No restart may disturb a cluster that is expected to become quiet.
             self.hosts[wrong].clock_ms = 0;
             return;

@@ -14,10 +14,11 @@ mod clocks;
 mod commands;
 pub(crate) mod entry_trace;
 mod expiry;
-pub(crate) mod links;
+mod links;
 mod liveness;
 mod member_trace;
 mod neighbours;
+pub(crate) mod network;
 mod new_buckets;
 mod nodes;
 mod operator;
@@ -55,13 +56,13 @@ use cartwheel_protocol::{
 
 pub use self::barriers::BarrierCall;
 use self::{
+    adversary::AdversaryState,
     barriers::Barriers,
     checks::{Listings, Probes, Rounds, Transfers},
     entry_trace::Watch,
     expiry::Expiries,
-    links::{Traffic, Wire},
     liveness::Outages,
-    peers::Outside,
+    network::Network,
     scripted::Part,
 };
 use crate::{
@@ -69,9 +70,6 @@ use crate::{
     host::{Host, Shard, member},
     settings::{Settings, Span},
 };
-
-/// Delays that are closer together than this count as one, in microseconds.
-const MIN_DELAY_GAP_US: u64 = 100_000;
 
 /// A simulated cluster.
 ///
@@ -82,11 +80,9 @@ pub struct Cluster {
     pub(crate) now_us: u64,
     pub(crate) events: Events,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) wires: BTreeMap<(usize, usize), Wire>,
+    network: Network,
     /// The hosts that nodes get as seeds when they start.
     pub(crate) seeds: Vec<usize>,
-    /// The rest of the network, if the cluster is part of a deployment.
-    outside: Option<Outside>,
     part: Part,
     /// The number of reap rounds for which all nodes were fit.
     pub(crate) fit_rounds: u64,
@@ -100,8 +96,6 @@ pub struct Cluster {
     /// Request outcomes that the caller has not collected yet.
     outcomes: Vec<(u64, RequestOutcome)>,
     requests: u64,
-    /// The zones of the clients that wait for a response, by request number.
-    client_zones: BTreeMap<u64, usize>,
     /// The time of the last call to `random`, and its sequence number within that instant.
     last_random: (u64, u64),
     trace: u64,
@@ -109,14 +103,8 @@ pub struct Cluster {
     behaviour: Option<Behaviour>,
     observer: Option<fn(Observed<'_>)>,
     pub(crate) counts: Counts,
-    traffic: Traffic,
     unexpected_errors: Vec<String>,
-    is_adversary_paused: bool,
-    /// Whether a client's write ends a pause of the adversary.
-    may_adversary_resume: bool,
-    has_lost_power: bool,
-    /// The messages that the adversary withholds from each host, with their senders.
-    withheld: BTreeMap<usize, Vec<(NodeId, Envelope)>>,
+    adversary: AdversaryState,
     pub(crate) watched: Option<Watch>,
     member_trace: Option<member_trace::MemberTrace>,
     pub(crate) ledger: Ledger,
@@ -132,8 +120,6 @@ pub struct Cluster {
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
     /// See [`Cluster::slow_view_changes_us`].
     pub(crate) slow_view_changes_us: Vec<u64>,
-    /// See [`Cluster::delays_us`].
-    delays_us: Vec<Span>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -314,7 +300,7 @@ impl Cluster {
     /// Creates a cluster of a deployment, whose `hosts` have empty disks.
     pub(crate) fn among_others(settings: Settings, hosts: usize) -> Self {
         let mut cluster = Self::without_hosts(settings, Part::Whole);
-        cluster.outside = Some(Outside::default());
+        cluster.set_names(BTreeMap::new());
         (0..hosts).for_each(|host| cluster.add_host(host, 0));
         cluster
     }
@@ -331,11 +317,10 @@ impl Cluster {
         Self {
             hosts: Vec::new(),
             seeds: Vec::new(),
-            outside: None,
             settings: Arc::new(settings),
             now_us: 0,
             events: Events::default(),
-            wires: BTreeMap::new(),
+            network: Network::default(),
             part,
             fit_rounds: 0,
             min_age_ms: None,
@@ -344,18 +329,13 @@ impl Cluster {
             member_effects: Vec::new(),
             outcomes: Vec::new(),
             requests: 0,
-            client_zones: BTreeMap::new(),
             last_random: (0, 0),
             trace: 0,
             behaviour: None,
             observer: None,
             counts: Counts::default(),
-            traffic: Traffic::default(),
             unexpected_errors: Vec::new(),
-            is_adversary_paused: false,
-            may_adversary_resume: true,
-            has_lost_power: false,
-            withheld: BTreeMap::new(),
+            adversary: AdversaryState::default(),
             watched: None,
             member_trace: None,
             ledger: Ledger::default(),
@@ -369,7 +349,6 @@ impl Cluster {
             expiries: Expiries::default(),
             adopted: BTreeMap::new(),
             slow_view_changes_us: Vec::new(),
-            delays_us: Vec::new(),
             violation: None,
         }
     }
@@ -431,18 +410,7 @@ impl Cluster {
     /// Returns the periods in which the network lost or delayed a message, or an fsync was slow, in
     /// microseconds. They are in order, and do not overlap.
     pub fn delays_us(&self) -> &[Span] {
-        &self.delays_us
-    }
-
-    /// Records such a period, which begins now.
-    fn note_delay(&mut self, length_us: u64) {
-        let until_us = self.now_us + length_us;
-        match self.delays_us.last_mut() {
-            Some(last) if self.now_us <= last.max + MIN_DELAY_GAP_US => {
-                last.max = last.max.max(until_us);
-            }
-            Some(_) | None => self.delays_us.push(Span::new(self.now_us, until_us)),
-        }
+        self.network.delays_us()
     }
 
     /// Returns the unexpected errors so far: node exits and disagreements about the layout.
@@ -489,7 +457,7 @@ impl Cluster {
     pub fn request_from(&mut self, zone: Option<usize>, host: usize, request: Request) -> u64 {
         self.requests += 1;
         let number = self.requests;
-        self.is_adversary_paused &= request.operation.is_read() || !self.may_adversary_resume;
+        self.adversary.is_paused &= request.operation.is_read() || self.adversary.is_retired;
         if host >= self.hosts.len() {
             self.respond(host, number, RequestOutcome::Refused);
             return number;
@@ -497,7 +465,7 @@ impl Cluster {
         let mut at_us = self.now_us + self.client_delay_us(host);
         if let Some(zone) = zone {
             at_us += self.zone_delay_us(zone, host);
-            self.client_zones.insert(number, zone);
+            self.network.client_zones.insert(number, zone);
         }
         self.events.add(at_us, Event::Request { to: host, number, request: Box::new(request) });
         number
@@ -660,7 +628,7 @@ impl Cluster {
             }
         }
         let mut at_us = self.now_us + self.client_delay_us(from);
-        if let Some(zone) = self.client_zones.remove(&number) {
+        if let Some(zone) = self.network.client_zones.remove(&number) {
             at_us += self.zone_delay_us(zone, from);
         }
         self.events.add(at_us, Event::RequestOutcome { number, outcome });

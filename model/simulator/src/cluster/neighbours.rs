@@ -34,7 +34,7 @@ impl Cluster {
     /// Sends a node its share of the bursts of one gossip period, unless the cluster is expected to
     /// become quiet.
     pub(super) fn maybe_send_bursts(&mut self, host: usize) {
-        let Some(neighbours) = self.settings.neighbours.filter(|_| !self.is_adversary_paused)
+        let Some(neighbours) = self.settings.neighbours.filter(|_| !self.adversary.is_paused)
         else {
             return;
         };

@@ -23,29 +23,20 @@ use crate::{
 /// The backoff after a failed connection attempt.
 const REDIAL_US: Span = Span::new(100_000, 400_000);
 
-/// What a cluster of a deployment exchanges with the rest of its network.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Outside {
-    /// The addresses of each DNS name.
-    names: BTreeMap<String, Vec<String>>,
-    /// The dials that found no node of this cluster, each as a host and an address.
-    stray_dials: Vec<(usize, String)>,
-}
-
 impl Cluster {
     /// Replaces the DNS names of the cluster's deployment.
     pub(crate) fn set_names(&mut self, names: BTreeMap<String, Vec<String>>) {
-        self.outside.get_or_insert_default().names = names;
+        self.network.set_names(names);
     }
 
     /// Removes and returns the dials that a starting node may have received.
     pub(crate) fn take_stray_dials(&mut self) -> Vec<(usize, String)> {
-        std::mem::take(&mut self.outside.get_or_insert_default().stray_dials)
+        self.network.take_stray_dials()
     }
 
     /// Returns the addresses that a seed stands for.
     fn resolve(&self, seed: &str) -> Vec<String> {
-        if let Some(addresses) = self.outside.as_ref().and_then(|outside| outside.names.get(seed)) {
+        if let Some(addresses) = self.network.lookup(seed) {
             return addresses.clone();
         }
         let host = (0..self.hosts.len()).find(|host| host_name(*host) == seed);
@@ -56,10 +47,10 @@ impl Cluster {
     fn reach(&mut self, from: usize, address: &str) -> Option<usize> {
         let listens = |host: &Host| host.is_responsive() && *host.member.address == *address;
         let to = self.hosts.iter().position(listens);
-        if let (None, Some(outside)) = (to, &mut self.outside) {
-            outside.stray_dials.push((from, address.to_owned()));
+        if to.is_none() {
+            self.network.note_stray_dial(from, address);
         }
-        to.filter(|to| !self.is_cut(from, *to) && !self.is_cut(*to, from))
+        to.filter(|to| !self.network.is_cut(from, *to) && !self.network.is_cut(*to, from))
     }
 
     /// Dials every contact that the node is not connected to. Like a real node, it closes a

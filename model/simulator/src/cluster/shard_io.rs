@@ -109,7 +109,7 @@ impl<'a> ShardIo<'a> {
     fn record_step(&mut self, input: &Input, effects: &[Effect]) {
         let cluster = &mut *self.cluster;
         let at = &cluster.hosts[self.run.host];
-        cluster.traffic.reads += at.disk.reads.get();
+        cluster.network.traffic.reads += at.disk.reads.get();
         cluster.transfers.writing_steps += u64::from(at.disk.written().next().is_some());
         if let Input::Timeout(Timer::Handoff | Timer::HandoffPage | Timer::Transfer(_)) = input {
             cluster.transfers.handoff_reads += at.disk.reads.get();

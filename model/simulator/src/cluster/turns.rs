@@ -134,7 +134,7 @@ impl Cluster {
     /// Returns the longest time of each stage of a prefetch. Slow reads are a fault, since they
     /// make a shard shed requests, so they pause with the adversary.
     fn max_prefetch_us(&self) -> u64 {
-        if self.is_adversary_paused { 0 } else { self.settings.driver.prefetch_us() }
+        if self.adversary.is_paused { 0 } else { self.settings.driver.prefetch_us() }
     }
 
     /// Returns the time that a read of a host's store now seems to take.

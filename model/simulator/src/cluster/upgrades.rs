@@ -85,7 +85,7 @@ impl Cluster {
     pub(super) fn maybe_roll_back(&mut self, host: usize, stays_down: bool) -> bool {
         let is_one_down = self.hosts.iter().any(|at| at.awaits_upgrade);
         let at = &self.hosts[host];
-        if is_one_down || !self.may_adversary_resume || at.has_old_binary || !at.is_responsive() {
+        if is_one_down || self.adversary.is_retired || at.has_old_binary || !at.is_responsive() {
             return false;
         }
         self.crash(host);

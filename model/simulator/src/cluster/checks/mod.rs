@@ -94,7 +94,7 @@ impl Cluster {
     pub fn note_quiet(&mut self) {
         let _guard = self.enable_mutant();
         // The final reads must not wait behind the redundant pages that a slow link still queues.
-        if !self.may_adversary_resume {
+        if self.adversary.is_retired {
             self.set_network(crate::Network { bytes_per_s: None, ..self.settings.network });
         }
         // Ignore the disks of nodes that have left.

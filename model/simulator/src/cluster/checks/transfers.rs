@@ -98,7 +98,7 @@ impl Cluster {
     /// expected to become quiet.
     pub(crate) fn maybe_write_cold_values(&mut self, host: usize) {
         let per_s = self.settings.cold_values_per_s;
-        if per_s == 0 || self.is_adversary_paused {
+        if per_s == 0 || self.adversary.is_paused {
             return;
         }
         let mut buckets = self.settings.buckets.iter();

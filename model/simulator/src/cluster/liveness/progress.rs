@@ -161,7 +161,7 @@ impl Cluster {
         settings.zone_latency = ZoneLatency::default();
         self.watched = None;
         self.member_trace = None;
-        for (from, to) in self.wires.keys().copied().collect::<Vec<_>>() {
+        for (from, to) in self.network.links() {
             self.set_link(from, to, Link::default());
         }
         for host in 0..self.hosts.len() {
