@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     shard_of,
 };
 
-use super::{Cluster, scripted::Part};
+use super::Cluster;
 use crate::{event::RequestOutcome, host::Write};
 
 impl Cluster {
@@ -78,11 +78,6 @@ impl Cluster {
         self.note_reply(host, number, response);
         let Some(process) = &mut self.hosts[host].process else { return };
         let write = process.writes.remove(&number);
-        // Scripts address the replica directly, with their own request numbers.
-        if let Part::Shards { .. } = self.part {
-            assert!(process.calls.remove(&number).is_some(), "a second reply to r{number}");
-            return self.respond(host, number, RequestOutcome::Response(response.clone()));
-        }
         let is_written = matches!(response, Response::Written { .. });
         if let Some(write) = write.filter(|write| write.is_strict && is_written) {
             self.record_violation(self.check_strict_quorum(host, &write));

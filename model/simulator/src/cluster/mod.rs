@@ -63,7 +63,7 @@ use self::{
     expiry::Expiries,
     liveness::Outages,
     network::Network,
-    scripted::Part,
+    scripted::{Hook, Signal},
 };
 use crate::{
     event::{Envelope, Event, Events, RequestOutcome, Run},
@@ -83,7 +83,8 @@ pub struct Cluster {
     network: Network,
     /// The hosts that nodes get as seeds when they start.
     pub(crate) seeds: Vec<usize>,
-    part: Part,
+    hook: Option<Hook>,
+    skips_claims: bool,
     /// The number of reap rounds for which all nodes were fit.
     pub(crate) fit_rounds: u64,
     /// The lowest minimum age of the reap runs so far.
@@ -269,13 +270,13 @@ impl Cluster {
     /// # Errors
     /// Fails if the members and buckets do not form a valid layout.
     pub fn new(settings: Settings) -> Result<Self, LayoutError> {
-        let mut cluster = Self::bootstrap(settings, Part::Whole)?;
+        let mut cluster = Self::bootstrap(settings)?;
         (0..cluster.hosts.len()).for_each(|host| cluster.start(host));
         Ok(cluster)
     }
 
     /// Bootstraps a cluster in which no node runs yet.
-    fn bootstrap(settings: Settings, part: Part) -> Result<Self, LayoutError> {
+    fn bootstrap(settings: Settings) -> Result<Self, LayoutError> {
         let zones = settings.zones.iter().enumerate();
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
         let partitions: Partitions = settings.partitions;
@@ -286,7 +287,7 @@ impl Cluster {
         };
 
         let view = Arc::new(View::new(Arc::new(layout)));
-        let mut cluster = Self::without_hosts(settings, part);
+        let mut cluster = Self::without_hosts(settings);
         cluster.seeds = (0..members.len().min(3)).collect();
         for (host, member) in members.into_iter().enumerate() {
             let settings = &cluster.settings;
@@ -299,7 +300,7 @@ impl Cluster {
 
     /// Creates a cluster of a deployment, whose `hosts` have empty disks.
     pub(crate) fn among_others(settings: Settings, hosts: usize) -> Self {
-        let mut cluster = Self::without_hosts(settings, Part::Whole);
+        let mut cluster = Self::without_hosts(settings);
         cluster.set_names(BTreeMap::new());
         (0..hosts).for_each(|host| cluster.add_host(host, 0));
         cluster
@@ -313,7 +314,7 @@ impl Cluster {
         disk.sync(step, &mut rng);
     }
 
-    fn without_hosts(settings: Settings, part: Part) -> Self {
+    fn without_hosts(settings: Settings) -> Self {
         Self {
             hosts: Vec::new(),
             seeds: Vec::new(),
@@ -321,7 +322,8 @@ impl Cluster {
             now_us: 0,
             events: Events::default(),
             network: Network::default(),
-            part,
+            hook: None,
+            skips_claims: false,
             fit_rounds: 0,
             min_age_ms: None,
             wrong_clocks: BTreeSet::new(),
@@ -567,7 +569,11 @@ impl Cluster {
     pub(crate) fn settle(&mut self) {
         while let Some(next) = self.follow_ups.pop_front() {
             match next {
-                FollowUp::Shard(host, shard, event) => self.notify(host, shard, event),
+                FollowUp::Shard(host, shard, event) => {
+                    if self.passes_hook(host, || Signal::ShardEvent) {
+                        self.notify(host, shard, event);
+                    }
+                }
                 FollowUp::Member(host, input) => self.step_member(host, input),
                 FollowUp::Wake(host, shard) => self.wake(host, shard),
             }

@@ -13,7 +13,7 @@ use cartwheel_protocol::{
     membership::{Evidence, LastSeenIncarnation, MemberInput, Row, Status},
 };
 
-use super::{Cluster, FollowUp, Purpose, scripted::Part};
+use super::{Cluster, FollowUp, Purpose};
 use crate::{
     event::{Event, Run},
     host::{Host, host_name},
@@ -152,11 +152,8 @@ impl Cluster {
         self.settings.measures_latency.then(|| Duration::from_micros(2 * one_way_us))
     }
 
-    /// Gives the round trip of a handshake to the shards of the dialer, unless a script drives it.
+    /// Gives the round trip of a handshake to the shards of the dialer.
     fn time_handshake(&mut self, from: usize, to: usize) {
-        if matches!(self.part, Part::Shards { .. } | Part::Membership(_)) {
-            return;
-        }
         let node = self.hosts[to].id();
         let zone = self.hosts[from].zone;
         let Some(round_trip) = self.measured_round_trip(Some(zone), to) else { return };
@@ -167,14 +164,13 @@ impl Cluster {
         }
     }
 
-    /// Tells a node's shards if a peer has been connected or disconnected, unless a script drives
-    /// them.
+    /// Tells a node's shards if a peer has been connected or disconnected.
     fn report_connection(&mut self, host: usize, node: NodeId) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let is_open = process.connected.contains_key(&node);
         let told = &mut process.disconnected;
         let has_changed = if is_open { told.remove(&node) } else { told.insert(node) };
-        if has_changed && !matches!(self.part, Part::Shards { .. }) {
+        if has_changed {
             self.notify_shards(host, &Input::Connection { node, is_open });
         }
     }

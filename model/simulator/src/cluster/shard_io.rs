@@ -14,11 +14,7 @@ use cartwheel_protocol::{
     wire_version::BASE_VERSION,
 };
 
-use super::{
-    Cluster, Observed,
-    adversary::RELEASE_AT_VIEW,
-    scripted::{NodeEffect, Part},
-};
+use super::{Cluster, Observed, adversary::RELEASE_AT_VIEW, scripted::Signal};
 use crate::{
     event::{Envelope, Event, Run},
     host::{Process, Shard},
@@ -62,8 +58,7 @@ impl<'a> ShardIo<'a> {
         let Self { run: Run { host, .. }, shard, .. } = *self;
         self.step = Step::default();
         let mut record_bytes = 0;
-        // A script has its own partitions, and judges the replies itself.
-        if let (Input::Request { number, request }, Part::Whole) = (input, &self.cluster.part) {
+        if let Input::Request { number, request } = input {
             record_bytes = self.cluster.note_start(host, shard, *number, request);
         } else if let Input::Message { from, message } = input {
             self.shard_mut().held_messages -= usize::from(!is_page_request(message));
@@ -212,16 +207,8 @@ impl Io for ShardIo<'_> {
             }
         }
 
-        // A script takes the replies and reports, and unless it is timed, it fires the timers.
-        if let Part::Shards { seen, is_timed } = &mut cluster.part {
-            let node = replica.id();
-            seen.extend(effects.iter().cloned().map(|effect| NodeEffect { node, effect }));
-            effects.retain(|effect| match effect {
-                Effect::Reply { .. } | Effect::Report(_) => false,
-                Effect::SetTimer { .. } | Effect::CancelTimer(_) => *is_timed,
-                Effect::Send { .. } | Effect::Sync(_) => true,
-            });
-        } else if let Input::Timeout(timer) = input {
+        effects.retain(|effect| cluster.passes_hook(host, || Signal::Effect(effect.clone())));
+        if let Input::Timeout(timer) = input {
             cluster.maybe_plan_probe(host, timer);
         }
         record_bytes

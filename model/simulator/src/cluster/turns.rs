@@ -8,7 +8,7 @@ use cartwheel_driver::shard::Event as ShardEvent;
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{Input, key::RecordKey};
 
-use super::{Cluster, FollowUp, Purpose, scripted::Part, shard_io::ShardIo};
+use super::{Cluster, FollowUp, Purpose, shard_io::ShardIo};
 use crate::{
     event::{Event, Run},
     host::Shard,
@@ -68,9 +68,6 @@ impl Cluster {
 
     /// Gives an input to every shard of a node.
     pub(super) fn notify_shards(&mut self, host: usize, input: &Input) {
-        if let Part::Membership(_) = self.part {
-            return;
-        }
         let shards = self.hosts[host].process.as_ref().map_or(0, |process| process.shards.len());
         let event = self.event_for(input.clone());
         let events = (0..shards as u16).map(|shard| FollowUp::Shard(host, shard, event.clone()));

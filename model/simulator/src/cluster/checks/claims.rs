@@ -37,7 +37,7 @@ impl Cluster {
         input: &Input,
         effects: &[Effect],
     ) {
-        if !self.checks_claims() {
+        if self.skips_claims {
             return;
         }
 

@@ -6,7 +6,7 @@ use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{Effect, Input};
 
 use crate::{
-    cluster::{Cluster, scripted::Part},
+    cluster::Cluster,
     store::{Mismatch, is_head},
 };
 
@@ -114,12 +114,9 @@ impl Cluster {
         }
     }
 
-    /// Records a violation, unless a script chooses the inputs.
     fn violate_duty(&mut self, host: usize, what: &str) {
-        if let Part::Whole = self.part {
-            let why = format!("a shard of {} {what}", self.hosts[host].member.name);
-            let property = Property::InputsComeWhenDue;
-            self.record_violation(Err(Violation { property, about: None, why }));
-        }
+        let why = format!("a shard of {} {what}", self.hosts[host].member.name);
+        let property = Property::InputsComeWhenDue;
+        self.record_violation(Err(Violation { property, about: None, why }));
     }
 }

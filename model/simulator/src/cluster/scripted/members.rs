@@ -25,7 +25,7 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-use super::{Part, host};
+use super::{Signal, host};
 use crate::{
     Cluster, Cut, Link, Network, Settings, Span,
     cluster::checks::Known,
@@ -77,7 +77,8 @@ impl Members {
             ..Settings::new(seed, 0)
         };
         settings.disk.sync_us = Span::new(1_000, 8_000);
-        let cluster = Cluster::bootstrap(settings, Part::Membership(Vec::new())).expect("it forms");
+        let cluster = Cluster::bootstrap(settings).expect("it forms");
+        let cluster = cluster.hooked(|signal| matches!(signal, Signal::ShardEvent));
         let (stuck, nodes, reports, log) = Default::default();
         let mut all = Self { random: Rng::new(seed), stuck, cluster, zones, nodes, reports, log };
         all.cluster.set_seeds(Vec::new());
@@ -325,8 +326,8 @@ impl Members {
     /// Handles the effects of the last action: passes views to the stubs and logs votes.
     fn take_effects(&mut self) {
         self.cluster.settle();
-        let Part::Membership(seen) = &mut self.cluster.part else { unreachable!("members run") };
-        for (host, effect) in std::mem::take(seen) {
+        for (host, signal) in self.cluster.take_signals() {
+            let Signal::MemberEffect(effect) = signal else { continue };
             let node = host as u64 + 1;
             if let MemberEffect::View(view) = effect {
                 self.give_to_stub(node, &view);

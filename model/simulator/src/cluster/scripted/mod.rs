@@ -12,30 +12,50 @@ mod replicas;
 pub mod requests;
 mod setup;
 
-use cartwheel_protocol::membership::MemberEffect;
+use cartwheel_protocol::{Effect, membership::MemberEffect};
 pub use members::Members;
 pub use replicas::{Flight, NodeEffect, Replicas};
 pub use setup::Setup;
 
 use super::Cluster;
 
-/// Which state machines of each node run. The partial modes buffer their effects for the script.
+/// A fixture's hook into the nodes. It sees every [`Signal`], and takes those that its test plays.
 #[derive(Clone, Debug)]
-pub(super) enum Part {
-    Whole,
-    Shards {
-        seen: Vec<NodeEffect>,
-        /// Whether messages and timers go through the event queue, instead of the script.
-        is_timed: bool,
-    },
-    Membership(Vec<(usize, MemberEffect)>),
+pub(super) struct Hook {
+    takes: fn(&Signal) -> bool,
+    /// The signals that the fixture has yet to collect, with their hosts.
+    seen: Vec<(usize, Signal)>,
+}
+
+/// What one part of a node passes to another.
+#[derive(Clone, Debug)]
+pub(super) enum Signal {
+    Effect(Effect),
+    MemberEffect(MemberEffect),
+    /// An event for a shard from the rest of its node, such as a view.
+    ShardEvent,
 }
 
 impl Cluster {
-    /// Whether claims and persisted state are checked. Scripted mutants skip these checks, so that
-    /// their tests can show the resulting harm, such as a lost write.
-    pub(super) fn checks_claims(&self) -> bool {
-        matches!(self.part, Part::Whole) || self.settings.mutant.is_none()
+    /// Shows a signal to the hook, if there is one. Returns whether the node may act on it.
+    pub(super) fn passes_hook(&mut self, host: usize, signal: impl FnOnce() -> Signal) -> bool {
+        let Some(hook) = &mut self.hook else { return true };
+        let signal = signal();
+        let is_taken = (hook.takes)(&signal);
+        hook.seen.push((host, signal));
+        !is_taken
+    }
+
+    /// Installs a fixture's hook. With a mutant, claims and persisted state are no longer checked,
+    /// so that its test can show the resulting harm, such as a lost write.
+    fn hooked(mut self, takes: fn(&Signal) -> bool) -> Self {
+        self.hook = Some(Hook { takes, seen: Vec::new() });
+        self.skips_claims = self.settings.mutant.is_some();
+        self
+    }
+
+    fn take_signals(&mut self) -> Vec<(usize, Signal)> {
+        std::mem::take(&mut self.hook.as_mut().expect("a fixture has a hook").seen)
     }
 }
 

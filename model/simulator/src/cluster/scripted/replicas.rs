@@ -14,7 +14,7 @@ use cartwheel_protocol::{
     view::{Change, View, ViewId},
 };
 
-use super::{Part, Setup, host};
+use super::{Setup, Signal, host};
 use crate::{
     Cluster, Settings, Span,
     disk::Disk,
@@ -33,6 +33,8 @@ pub struct Replicas {
     /// Every reply to a client, by request number.
     pub replies: BTreeMap<u64, Response>,
     cluster: Cluster,
+    /// Whether messages and timers go through the event queue, instead of the script.
+    is_timed: bool,
     nodes: BTreeMap<NodeId, Node>,
 }
 
@@ -91,11 +93,12 @@ impl Replicas {
     }
 
     fn bootstrap(view: Arc<View>, settings: Settings, is_timed: bool) -> Self {
-        let settings = Settings { mutant: mutants::enabled(), ..settings };
-        let part = Part::Shards { seen: Vec::new(), is_timed };
-        let cluster = Cluster::bootstrap(settings, part).expect("a valid layout");
+        // A script has its own buckets, and judges the replies itself.
+        let settings = Settings { mutant: mutants::enabled(), buckets: Vec::new(), ..settings };
+        let takes = if is_timed { is_output } else { is_output_or_timer };
+        let cluster = Cluster::without_hosts(settings).hooked(takes);
         let (net, replies, nodes) = Default::default();
-        let mut replicas = Self { view: view.clone(), net, replies, cluster, nodes };
+        let mut replicas = Self { view: view.clone(), net, replies, cluster, is_timed, nodes };
         for member in view.layout().members() {
             replicas.start(member.id);
             replicas.adopt(member.id);
@@ -246,7 +249,7 @@ impl Replicas {
         self.cluster.add_host(host(id.0), 0);
         let runs: u64 = self.cluster.hosts.iter().map(|host| host.runs).sum();
         self.cluster.spawn(host(id.0), Incarnation(runs + 1));
-        if let Part::Shards { is_timed: true, .. } = self.cluster.part {
+        if self.is_timed {
             for process in self.cluster.hosts.iter_mut().flat_map(|host| &mut host.process) {
                 process.connected = self.nodes.keys().map(|id| (*id, host(id.0))).collect();
             }
@@ -321,21 +324,22 @@ impl Replicas {
 
     /// Returns the effects of the last action, and records its replies, messages and reap requests.
     fn take_effects(&mut self) -> Vec<NodeEffect> {
-        let Part::Shards { seen, is_timed } = &mut self.cluster.part else {
-            unreachable!("shards run")
-        };
-        let is_timed = *is_timed;
-        let effects = std::mem::take(seen);
-        for NodeEffect { node, effect } in effects.iter().cloned() {
+        let mut effects = Vec::new();
+        for (host, signal) in self.cluster.take_signals() {
+            let Signal::Effect(effect) = signal else { continue };
+            let node = self.cluster.hosts[host].id();
+            effects.push(NodeEffect { node, effect: effect.clone() });
             if let Effect::Reply { number, response } = effect {
+                let is_awaited = self.process_mut(node).calls.remove(&number).is_some();
+                assert!(is_awaited, "a second reply to r{number}");
                 self.replies.insert(number, response);
             } else if let Effect::Report(Report::Reap { view, page, floor, .. }) = effect {
                 self.node_mut(node).wanted_round = Some(WantedRound { view, page, floor });
-            } else if let (Effect::Send { to, message }, false) = (effect, is_timed) {
+            } else if let (Effect::Send { to, message }, false) = (effect, self.is_timed) {
                 self.net.push(Flight { from: node, to, message });
             }
         }
-        if !is_timed {
+        if !self.is_timed {
             self.cluster.events = Events::default();
         }
         effects
@@ -356,6 +360,16 @@ impl Replicas {
     fn node_mut(&mut self, id: NodeId) -> &mut Node {
         self.nodes.get_mut(&id).expect("a node of the cluster")
     }
+}
+
+/// Whether a signal is a reply or a report, which every script takes.
+fn is_output(signal: &Signal) -> bool {
+    matches!(signal, Signal::Effect(Effect::Reply { .. } | Effect::Report(_)))
+}
+
+fn is_output_or_timer(signal: &Signal) -> bool {
+    is_output(signal)
+        || matches!(signal, Signal::Effect(Effect::SetTimer { .. } | Effect::CancelTimer(_)))
 }
 
 impl fmt::Display for Flight {
