@@ -42,7 +42,7 @@ pub(crate) struct Disk {
     /// The writers' commits that wait for a round, each with the most recent step at its arrival.
     queued: VecDeque<(u64, Commit)>,
     store: Option<Box<Store>>,
-    /// The first difference between the store and the oracle, until the cluster reports it.
+    /// The first difference between the store and the oracle.
     pub(crate) mismatch: Option<Mismatch>,
     /// The number of the most recent step.
     step: u64,
@@ -83,9 +83,9 @@ enum Before {
     Saved(Option<Arc<PersistentState>>),
 }
 
-/// The part of a disk that belongs to one shard.
+/// The part of a disk that belongs to one shard, for reading.
 pub(crate) struct ShardDisk<'a> {
-    pub(crate) disk: &'a mut Disk,
+    pub(crate) disk: &'a Disk,
     pub(crate) shard: u16,
     pub(crate) shards: u16,
 }
@@ -112,7 +112,9 @@ impl Disk {
         let store = self.store.take();
         let reader = store.as_ref().map(|store| store.reader(waits));
         let mut compared = Compared {
-            oracle: ShardDisk { disk: self, shard, shards },
+            disk: self,
+            shard,
+            shards,
             records: reader.as_ref().map(|reader| storage.over(reader)),
             mismatch: OnceCell::new(),
         };
@@ -370,6 +372,13 @@ impl Disk {
         }
     }
 
+    /// Writes or removes a record in a shard's current step.
+    pub(crate) fn write(&mut self, shard: u16, key: RecordKey, record: Option<Record>) {
+        let before = self.set(key.clone(), record.map_or(Stored::Absent, Stored::Found));
+        let before = Before::Record(key, before);
+        self.tail.push_back(Write { step: self.step, writer: shard, before });
+    }
+
     /// Replaces a record without an undo log entry, and returns the previous one.
     pub(crate) fn set(&mut self, key: RecordKey, stored: Stored) -> Stored {
         let before = match stored {
@@ -386,12 +395,8 @@ impl Storage for ShardDisk<'_> {
         self.disk.records.get(key).cloned().unwrap_or(Stored::Absent)
     }
 
-    fn write(&mut self, key: RecordKey, record: Option<Record>) {
-        let before = self.disk.set(key.clone(), record.map_or(Stored::Absent, Stored::Found));
-        let before = Before::Record(key, before);
-        let step = self.disk.step;
-        let writer = self.shard;
-        self.disk.tail.push_back(Write { step, writer, before });
+    fn write(&mut self, key: RecordKey, _: Option<Record>) {
+        unreachable!("a check writes {key}");
     }
 
     fn scan(
@@ -425,7 +430,7 @@ mod tests {
 
     fn write(disk: &mut Disk, shard: u16, key: &RecordKey) {
         disk.begin_step();
-        ShardDisk { disk, shard, shards: 2 }.write(key.clone(), Some(Record::default()));
+        disk.write(shard, key.clone(), Some(Record::default()));
     }
 
     #[test]
@@ -452,7 +457,7 @@ mod tests {
         let mut disk = Disk::default();
         let keys = [key(0, "a"), key(1, "b"), key(2, "c")];
         keys.iter().for_each(|key| write(&mut disk, (key.partition.0 % 2) as u16, key));
-        let shard = ShardDisk { disk: &mut disk, shard: 0, shards: 2 };
+        let shard = ShardDisk { disk: &disk, shard: 0, shards: 2 };
         let from = RecordKey::start_of(Partition(0));
         let found = |until| shard.scan(&from, until, 9).into_iter().map(|(key, _)| key);
         assert!(found(None).eq([keys[0].clone(), keys[2].clone()]));

@@ -9,18 +9,17 @@ use cartwheel_driver::{
     shard::{self as driver, Usage},
     startup::SeedWatch,
 };
-use cartwheel_properties::claims::{HintReceipts, SloppyReads, stages_own_forget};
+use cartwheel_properties::claims::stages_own_forget;
 use cartwheel_protocol::{
-    FreeSpace, Message, ReapRun, Replica, SyncToken, Timer, TreeId,
-    bucket::{Bucket, Spread},
+    FreeSpace, ReapRun, Replica,
     id::{Incarnation, NodeId},
-    key::{Partition, RecordKey},
-    membership::ClusterTime,
-    membership::{ClusterClock, Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
-    request::Request,
+    key::Partition,
+    membership::{
+        ClusterClock, Contacts, LastSeenIncarnation, MemberSyncToken, MemberTimer, Membership,
+    },
     ring::{Command, Member},
     shard_of,
-    view::{Epoch, View, ViewId},
+    view::{View, ViewId},
 };
 
 use crate::{
@@ -74,24 +73,14 @@ pub(crate) struct Process {
     pub(crate) run: Run,
     pub(crate) membership: Membership,
     pub(crate) clock: ClusterClock,
-    /// The changes that the node has accepted from operators and still has staged.
-    pub(crate) accepted: Vec<Staged>,
     pub(crate) member_timers: BTreeMap<MemberTimer, u64>,
     pub(crate) contacts: Contacts,
     /// The schedule of probes of the seeds, from the first one on.
     pub(crate) seed_watch: Option<SeedWatch>,
-    /// The last process of each peer that a handshake has shown. Ghost state.
-    pub(crate) met: BTreeMap<NodeId, Run>,
     /// The host of each connected peer.
     pub(crate) connected: BTreeMap<NodeId, usize>,
     /// The peers that the shards have been told are not connected.
     pub(crate) disconnected: BTreeSet<NodeId>,
-    /// The peers that membership has been told are connected with the next wire version.
-    pub(crate) upgraded_peers: BTreeSet<NodeId>,
-    /// A node that an upgrade had to wait for when this process last began a ballot.
-    pub(crate) upgrade_blocker: Option<NodeId>,
-    /// The nodes that this process suspected when it last began a ballot.
-    pub(crate) suspected_at_ballot: Vec<NodeId>,
     pub(crate) shards: Vec<Shard>,
     /// The sync tokens of membership that wait for an fsync, in step order.
     pub(crate) member_syncs: VecDeque<(u64, MemberSyncToken)>,
@@ -103,15 +92,13 @@ pub(crate) struct Process {
     pub(crate) hung_sync: Option<u64>,
     /// The shard of each request whose client waits for a response, by the client's number.
     pub(crate) calls: BTreeMap<u64, u16>,
-    /// The pending writes that the node coordinates as an owner, by their number in the replica.
-    pub(crate) writes: BTreeMap<u64, Write>,
     /// The garbage collection in progress, if any.
     pub(crate) reaping: Option<ReapRun>,
     /// The number of reap rounds that were completed.
     pub(crate) rounds: u64,
 }
 
-/// A shard with its inbox, and what the checks know of it.
+/// A shard with its inbox.
 #[derive(Clone, Debug)]
 pub(crate) struct Shard {
     /// The driver, except during its turn. It identifies a client by the number of its request.
@@ -121,29 +108,10 @@ pub(crate) struct Shard {
     pub(crate) next_turn_us: Option<u64>,
     /// The number of prefetches whose results have yet to reach the inbox.
     pub(crate) prefetches: usize,
-    /// The number of messages that have left the inbox, and were neither stepped nor dropped. It
-    /// omits page requests, of which the driver ignores duplicates.
-    pub(crate) held_messages: usize,
     /// The memory that the driver has last reported.
     pub(crate) usage: Usage,
-    /// The timers that the replica has set, each with its time in microseconds.
-    pub(crate) timers: BTreeMap<Timer, u64>,
-    /// The fsyncs that the replica waits for, each with the disk's step that has asked for it.
-    pub(crate) syncs: VecDeque<(u64, SyncToken)>,
-    /// The stale messages that the replica has yet to get, if the cost of transfers is checked.
-    pub(crate) stale: Vec<Message>,
     /// The shard's current view.
     pub(crate) view: Option<Arc<View>>,
-    /// The cluster's time as the shard was last given it.
-    pub(crate) time: ClusterTime,
-    /// The last epoch in which the shard caught up.
-    pub(crate) caught_up: Option<Epoch>,
-    /// The partners with which each tree was found equal in this view, and not written since.
-    pub(crate) equal: BTreeSet<(TreeId, NodeId)>,
-    /// What the check of honest reads knows of the shard.
-    pub(crate) reads: SloppyReads,
-    /// What the check of settled hints knows of the shard.
-    pub(crate) receipts: HintReceipts,
 }
 
 impl Shard {
@@ -153,63 +121,14 @@ impl Shard {
             inbox: VecDeque::new(),
             next_turn_us: None,
             prefetches: 0,
-            held_messages: 0,
             usage: Usage::default(),
-            timers: BTreeMap::new(),
-            syncs: VecDeque::new(),
-            stale: Vec::new(),
             view: None,
-            time: ClusterTime::default(),
-            caught_up: None,
-            equal: BTreeSet::new(),
-            reads: SloppyReads::default(),
-            receipts: HintReceipts::default(),
         }
     }
 
     /// Returns the replica, between two turns.
     pub(crate) fn replica(&self) -> &Replica {
         self.driver.as_ref().expect("the shard is not in a turn").replica()
-    }
-}
-
-/// A pending client write that an owner coordinates.
-#[derive(Clone, Debug)]
-pub(crate) struct Write {
-    pub(crate) key: RecordKey,
-    pub(crate) shard: u16,
-    pub(crate) n: u8,
-    pub(crate) quorum: u8,
-    pub(crate) is_strict: bool,
-    pub(crate) by_zone: bool,
-}
-
-impl Write {
-    /// Returns the write in `request`; `None` for reads and node-local operations.
-    pub(crate) fn of(
-        key: RecordKey,
-        shard: u16,
-        request: &Request,
-        bucket: &Bucket,
-    ) -> Option<Self> {
-        let is_write = !request.operation.is_read() && !request.operation.is_local();
-        let default = if request.strict { bucket.w.max(bucket.strict_w) } else { bucket.w };
-        let quorum = request.quorum.unwrap_or(default);
-        let by_zone = bucket.spread == Spread::Zone;
-        is_write.then_some(Self {
-            key,
-            shard,
-            n: bucket.n,
-            quorum,
-            is_strict: request.strict,
-            by_zone,
-        })
-    }
-
-    /// Whether a node has one of the key's n slots in a view.
-    pub(crate) fn has_slot(&self, node: NodeId, view: &View) -> bool {
-        let owners = view.owners(self.key.partition, self.n);
-        owners.len() == usize::from(self.n) && owners.contains(&node)
     }
 }
 
@@ -258,9 +177,27 @@ impl Host {
         self.process.as_ref().is_some_and(|of| stages_own_forget(self.id(), &of.membership))
     }
 
+    /// Returns the id, incarnation and address that the running node announces.
+    pub(crate) fn announcement(&self) -> LastSeenIncarnation {
+        let mut run = self.disk.past.last();
+        run.commits = run.commits.max(self.disk.commits);
+        LastSeenIncarnation { node: self.id(), run, address: self.member.address.clone() }
+    }
+
     pub(crate) fn is_run(&self, run: Run) -> bool {
         self.process.as_ref().is_some_and(|process| process.run == run)
     }
+}
+
+/// Returns the host that has the disk of `node`.
+pub(crate) fn host_of(hosts: &[Host], node: NodeId) -> Option<usize> {
+    hosts.iter().position(|host| host.id() == node)
+}
+
+/// Returns the newest view of any running node.
+pub(crate) fn newest_view(hosts: &[Host]) -> Option<&Arc<View>> {
+    let views = hosts.iter().filter_map(|host| host.process.as_ref()?.membership.view());
+    views.max_by_key(|view| view.id())
 }
 
 /// Returns the member record of the node on `host`. The node id changes with each lost disk.

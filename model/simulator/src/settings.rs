@@ -376,6 +376,11 @@ impl Settings {
         }
     }
 
+    /// Returns the true wall-clock time at a virtual time, in milliseconds since 1970.
+    pub(crate) fn wall_clock_ms(&self, now_us: u64) -> u64 {
+        (self.epoch_us + now_us) / 1_000
+    }
+
     /// Whether the cluster goes through a rolling upgrade.
     pub(crate) fn upgrades(&self) -> bool {
         self.adversary.is_some_and(|adversary| adversary.upgrades)

@@ -188,7 +188,7 @@ impl Cluster {
         let is_all = has_voted && self.random(Purpose::Adversary, 0).below(POWER_LOSS_ONE_IN) == 0;
         let fault = if is_all { TargetedFault::PowerLoss } else { TargetedFault::Crash };
         self.maybe_inject(run, adversary.crash_ppm, fault);
-        if self.has_staged_upgrade(run.host) {
+        if self.hosts[run.host].has_staged_upgrade() {
             self.maybe_inject(run, ROLLBACK_PPM, TargetedFault::RollBack);
         }
     }
@@ -200,7 +200,7 @@ impl Cluster {
         if let Some(key) = written {
             let at = &self.hosts[run.host];
             let view = at.view_of(key.partition).filter(|_| adversary.unfit_crash_ppm > 0);
-            if view.is_some_and(|view| self.rounds.was_unfit(view.id(), at.id())) {
+            if view.is_some_and(|view| self.ghost.rounds.was_unfit(view.id(), at.id())) {
                 self.maybe_inject(run, adversary.unfit_crash_ppm, TargetedFault::Crash);
             }
             self.maybe_inject(run, adversary.corrupt_ppm, TargetedFault::Corrupt(key));
@@ -290,14 +290,14 @@ impl Cluster {
         // Otherwise the record may still be in memory: in the overlay, or in a prefetch.
         let is_idle = shard.inbox.is_empty() && shard.prefetches == 0;
         let is_on_disk = matches!(disk.record(key), Stored::Found(_)) && disk.is_synced(key);
-        if !is_idle || !is_on_disk || !self.ledger.maybe_lose_copy(key, host, max_lost) {
+        if !is_idle || !is_on_disk || !self.ghost.ledger.maybe_lose_copy(key, host, max_lost) {
             return false;
         }
         disk.corrupt(key, &mut rng);
         // The oracle has no cache, so a scan must evict the record from the real one.
         let (_, storage) = shard.driver.as_mut().expect("no turn is running").parts();
         disk.access([index, shards], storage, Duration::ZERO, |it| it.scan(key, None, 1));
-        self.check_store(host);
+        self.checks().check_store(host);
         self.trace_entry(host, || "the record is corrupted".to_owned());
         // Access the record, so that its repair races with the write that is still in progress.
         let operation =

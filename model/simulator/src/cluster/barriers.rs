@@ -41,7 +41,7 @@ impl Cluster {
 
     /// Begins a barrier for the writes that have been acknowledged so far.
     pub fn begin_barrier(&self) -> BarrierCall {
-        BarrierCall { barrier: Barrier::default(), writes: self.ledger.earlier_writes() }
+        BarrierCall { barrier: Barrier::default(), writes: self.ghost.ledger.earlier_writes() }
     }
 
     /// Polls every listed node once. Returns whether the barrier is complete, and then checks it.
@@ -60,14 +60,14 @@ impl Cluster {
         let durable = |node, key: &RecordKey| {
             self.host_of(node).map_or(&Stored::Absent, |host| self.hosts[host].disk.durable(key))
         };
-        let checked = self.ledger.check_barrier(writes, &view, durable);
+        let checked = self.ghost.ledger.check_barrier(writes, &view, durable);
         self.record_violation(checked);
         true
     }
 
     /// Allows the loss of every write so far that this barrier does not cover.
     pub fn expect_only(&mut self, call: &BarrierCall) {
-        self.ledger.keep_only(&call.writes);
+        self.ghost.ledger.keep_only(&call.writes);
     }
 
     /// Gives a request to a node's shards, and returns their statuses if the node responds.

@@ -26,7 +26,7 @@ use cartwheel_protocol::{
 
 use super::{
     BarrierCall, Cluster, Purpose,
-    clocks::MAX_ERROR_MS,
+    checks::MAX_ERROR_MS,
     network::{Cut, Link},
 };
 use crate::{event::RequestOutcome, host::Process, store::Compared};
@@ -330,7 +330,7 @@ impl Cluster {
         let (replica, storage) = shards[usize::from(shard)].driver.as_mut()?.parts();
         let copies = |storage: &mut Compared<'_>| replica.copies(storage, query);
         let page = at.disk.access([shard, count], storage, Duration::ZERO, copies);
-        self.check_store(host);
+        self.checks().check_store(host);
         page
     }
 

@@ -27,7 +27,7 @@ impl Cluster {
     /// Sets the state of one direction between two hosts.
     pub fn set_link(&mut self, from: usize, to: usize, link: Link) {
         let before = self.network.set_link(from, to, link);
-        self.transfers.faults += u64::from(link != before);
+        self.ghost.transfers.faults += u64::from(link != before);
         if link.cut.is_none() && before.cut.is_some() {
             for (sender, envelope) in self.network.take_held(from, to) {
                 self.transmit(from, to, sender, envelope, true);
@@ -66,7 +66,7 @@ impl Cluster {
             self.counts.lost += 1;
             return self.network.note_delay(self.now_us, 0);
         }
-        let is_stale = self.transfers.answers_stale_message(&envelope, to);
+        let is_stale = self.ghost.transfers.answers_stale_message(&envelope, to);
         if rng.below(1_000_000) < network.duplicated_ppm && envelope.may_be_duplicated() {
             self.counts.duplicated += 1;
             self.transmit(from, receiver, sender, envelope.clone(), is_stale);
@@ -97,7 +97,8 @@ impl Cluster {
         delay_us += network.delay_us.draw(&mut rng);
         if let (Some(rate), Envelope::Shard(_)) = (network.bytes_per_s, &envelope) {
             delay_us = self.network.queue((from, to), &envelope, rate, now, delay_us);
-            self.transfers.longest_queue_us = self.transfers.longest_queue_us.max(delay_us);
+            self.ghost.transfers.longest_queue_us =
+                self.ghost.transfers.longest_queue_us.max(delay_us);
         }
 
         delay_us += blocked_us;

@@ -20,7 +20,23 @@ pub(crate) struct MemberTrace {
     /// The time of each step in microseconds, and its text.
     steps: VecDeque<(u64, String)>,
     /// The latest step of a member, if it was left out because it changed no view and no vote.
-    omitted: Option<(usize, String)>,
+    omitted: Option<String>,
+}
+
+impl MemberTrace {
+    /// Adds the latest membership step if it was omitted. Called on a violation.
+    pub(super) fn add_omitted(&mut self, now_us: u64) {
+        if let Some(line) = self.omitted.take() {
+            self.add(now_us, line);
+        }
+    }
+
+    fn add(&mut self, now_us: u64, line: String) {
+        if self.steps.len() == MAX_STEPS {
+            self.steps.pop_front();
+        }
+        self.steps.push_back((now_us, line));
+    }
 }
 
 impl Cluster {
@@ -39,13 +55,11 @@ impl Cluster {
 
     /// Appends a line for `host` to the trace.
     pub(crate) fn trace_member(&mut self, host: usize, what: &str) {
-        let Some(trace) = self.member_trace.as_mut().filter(|_| self.violation.is_none()) else {
+        let Some(trace) = self.member_trace.as_mut().filter(|_| self.ghost.violation.is_none())
+        else {
             return;
         };
-        if trace.steps.len() == MAX_STEPS {
-            trace.steps.pop_front();
-        }
-        trace.steps.push_back((self.now_us, format!("{} {what}", self.hosts[host].member.name)));
+        trace.add(self.now_us, format!("{} {what}", self.hosts[host].member.name));
     }
 
     /// Records a shard's report of its progress, unless the trace has it already.
@@ -98,17 +112,10 @@ impl Cluster {
         } else if matches!(input, MemberInput::Start(_) | MemberInput::Stage(_)) {
             self.trace_member(host, &cause);
         } else {
-            omitted = Some((host, cause));
+            omitted = Some(format!("{} {cause}", self.hosts[host].member.name));
         }
         if let Some(trace) = &mut self.member_trace {
             trace.omitted = omitted;
-        }
-    }
-
-    /// Adds the latest membership step to the trace if it was omitted. Called on a violation.
-    pub(crate) fn trace_violating_step(&mut self) {
-        if let Some((host, what)) = self.member_trace.as_mut().and_then(|of| of.omitted.take()) {
-            self.trace_member(host, &what);
         }
     }
 }

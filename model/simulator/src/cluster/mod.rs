@@ -1,10 +1,12 @@
 //! The simulated cluster and its event loop.
 //!
 //! The other modules extend [`Cluster`] by concern: `calls`, `turns` and `shard_io` run the
-//! shards, `steps` runs membership and the fsyncs, `links` and `peers` model the network, `nodes`
+//! shards, `steps` runs membership and the fsyncs, `links` and `peers` connect the nodes, `nodes`
 //! and `adversary` inject faults, `operator` runs administrative commands, `commands`, `requests`,
-//! `neighbours`, `expiry` and `upgrades` add random inputs, and `checks`, `clocks`, `quiet` and
-//! `entry_trace` observe the result.
+//! `neighbours`, `barriers`, `expiry` and `upgrades` add inputs, and `liveness` runs clones.
+//!
+//! Two parts stand apart. The `network` knows nothing of the nodes, and the `checks` see them
+//! read-only.
 
 mod adversary;
 mod barriers;
@@ -33,14 +35,14 @@ mod turns;
 mod upgrades;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
 
 use cartwheel_driver::shard::Event as ShardEvent;
 use cartwheel_environment::rng::Rng;
-use cartwheel_properties::{Behaviour, Decrees, Ledger, Share, Violation};
+use cartwheel_properties::{Behaviour, Share};
 use cartwheel_protocol::{
     Config, Effect, Input, ReplicationPath,
     id::NodeId,
@@ -51,14 +53,14 @@ use cartwheel_protocol::{
     request::{Refusal, Request, Response},
     ring::{Layout, LayoutError, Member},
     shard_of,
-    view::{View, ViewId},
+    view::View,
 };
 
 pub use self::barriers::BarrierCall;
 use self::{
     adversary::AdversaryState,
     barriers::Barriers,
-    checks::{Listings, Probes, Rounds, Transfers},
+    checks::Ghost,
     entry_trace::Watch,
     expiry::Expiries,
     liveness::Outages,
@@ -84,13 +86,6 @@ pub struct Cluster {
     /// The hosts that nodes get as seeds when they start.
     pub(crate) seeds: Vec<usize>,
     hook: Option<Hook>,
-    skips_claims: bool,
-    /// The number of reap rounds for which all nodes were fit.
-    pub(crate) fit_rounds: u64,
-    /// The lowest minimum age of the reap runs so far.
-    min_age_ms: Option<u64>,
-    /// The nodes that have ever read a wrong wall clock.
-    wrong_clocks: BTreeSet<NodeId>,
     /// Queued inputs caused by the current event.
     follow_ups: VecDeque<FollowUp>,
     member_effects: Vec<MemberEffect>,
@@ -108,20 +103,10 @@ pub struct Cluster {
     adversary: AdversaryState,
     pub(crate) watched: Option<Watch>,
     member_trace: Option<member_trace::MemberTrace>,
-    pub(crate) ledger: Ledger,
-    pub(crate) decrees: Decrees,
-    pub(crate) listings: Listings,
-    pub(crate) rounds: Rounds,
-    pub(crate) probes: Probes,
+    ghost: Ghost,
     outages: Outages,
     barriers: Barriers,
-    transfers: Transfers,
     expiries: Expiries,
-    /// The newest view that a shard of each node has ever adopted.
-    pub(crate) adopted: BTreeMap<NodeId, ViewId>,
-    /// See [`Cluster::slow_view_changes_us`].
-    pub(crate) slow_view_changes_us: Vec<u64>,
-    pub(crate) violation: Option<Violation>,
 }
 
 /// A value that passes between the simulator and the core.
@@ -323,10 +308,6 @@ impl Cluster {
             events: Events::default(),
             network: Network::default(),
             hook: None,
-            skips_claims: false,
-            fit_rounds: 0,
-            min_age_ms: None,
-            wrong_clocks: BTreeSet::new(),
             follow_ups: VecDeque::new(),
             member_effects: Vec::new(),
             outcomes: Vec::new(),
@@ -340,18 +321,10 @@ impl Cluster {
             adversary: AdversaryState::default(),
             watched: None,
             member_trace: None,
-            ledger: Ledger::default(),
-            decrees: Decrees::default(),
-            listings: Listings::default(),
-            rounds: Rounds::default(),
-            probes: Probes::default(),
+            ghost: Ghost::default(),
             outages: Outages::default(),
             barriers: Barriers::default(),
-            transfers: Transfers::default(),
             expiries: Expiries::default(),
-            adopted: BTreeMap::new(),
-            slow_view_changes_us: Vec::new(),
-            violation: None,
         }
     }
 
@@ -406,7 +379,7 @@ impl Cluster {
     /// Returns the times at which a running shard adopted other layouts on a disk with slow fsyncs,
     /// or a view bump that had waited for one, in microseconds.
     pub fn slow_view_changes_us(&self) -> &[u64] {
-        &self.slow_view_changes_us
+        &self.ghost.slow_view_changes_us
     }
 
     /// Returns the periods in which the network lost or delayed a message, or an fsync was slow, in
@@ -424,7 +397,7 @@ impl Cluster {
     /// reached. Time does not advance until the caller has collected all request outcomes.
     pub fn run_until(&mut self, until_us: u64) {
         let _guard = self.enable_mutant();
-        while self.outcomes.is_empty() && self.violation.is_none() {
+        while self.outcomes.is_empty() && self.ghost.violation.is_none() {
             let Some(event) = self.advance(until_us) else { return };
             self.handle(event);
             self.maybe_poll_barrier();
@@ -578,7 +551,7 @@ impl Cluster {
                 FollowUp::Wake(host, shard) => self.wake(host, shard),
             }
         }
-        self.run_probes();
+        self.checks().run_probes();
     }
 
     fn process_of(&mut self, run: Run) -> Option<&mut crate::host::Process> {
@@ -597,7 +570,7 @@ impl Cluster {
             Envelope::Shard(message) => {
                 let shard = shard_of(message.partition(), process.shards.len() as u16);
                 if is_stale && self.settings.cold_values_per_s > 0 {
-                    process.shards[usize::from(shard)].stale.push((*message).clone());
+                    self.ghost.shard_mut(to, shard).stale.push((*message).clone());
                 }
                 if let Some((path, _)) = message.copies(self.hosts[to].id()) {
                     *self.counts.of_path(path) += 1;
@@ -617,9 +590,9 @@ impl Cluster {
                 if let Some(stamp) = stamp {
                     self.observe_stamp(to, from, stamp);
                 }
-                let before = self.known_before(to, &message);
+                let before = self.checks().known_before(to, &message);
                 self.step_member(to, MemberInput::Message { from, message });
-                before.iter().for_each(|before| self.check_known(to, before));
+                before.iter().for_each(|before| self.checks().check_known(to, before));
             }
         }
     }
@@ -655,7 +628,7 @@ impl Cluster {
 
     /// The true wall-clock time, without skew, in milliseconds since 1970.
     pub fn wall_clock_ms(&self) -> u64 {
-        (self.settings.epoch_us + self.now_us) / 1_000
+        self.settings.wall_clock_ms(self.now_us)
     }
 
     /// A node's wall clock, in milliseconds since 1970.

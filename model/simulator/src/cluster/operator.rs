@@ -10,11 +10,12 @@ use cartwheel_protocol::{
 };
 
 use super::{Cluster, FollowUp};
+use crate::host::newest_view;
 
 impl Cluster {
     /// Returns the newest view of any running node.
     pub fn newest_view(&self) -> Option<&Arc<View>> {
-        self.memberships().filter_map(Membership::view).max_by_key(|view| view.id())
+        newest_view(&self.hosts)
     }
 
     /// The memberships of all running nodes, in the order of their hosts.
@@ -99,7 +100,7 @@ impl Cluster {
             return false;
         }
         process.reaping = Some(run);
-        self.min_age_ms = Some(run.min_age_ms.min(self.min_age_ms.unwrap_or(u64::MAX)));
+        self.ghost.min_age_ms = Some(run.min_age_ms.min(self.ghost.min_age_ms.unwrap_or(u64::MAX)));
         self.follow_ups.push_back(FollowUp::Shard(host, 0, self.event_for(Input::Reap(run))));
         self.settle();
         true

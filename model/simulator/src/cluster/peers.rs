@@ -6,11 +6,10 @@ use cartwheel_driver::{
     shard::Event as ShardEvent,
     startup::{Lookup, Meeting, Reaction, SeedWatch},
 };
-use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     Input,
     id::NodeId,
-    membership::{Evidence, LastSeenIncarnation, MemberInput, Row, Status},
+    membership::{Evidence, LastSeenIncarnation, MemberInput},
 };
 
 use super::{Cluster, FollowUp, Purpose};
@@ -82,7 +81,7 @@ impl Cluster {
         let Some(address) = address.filter(|_| !process.connected.contains_key(&node)) else {
             return;
         };
-        self.record_violation(self.check_address(from, node, &address));
+        self.check(|checks| checks.check_address(from, node, &address));
         let reachable = self.reach(from, &address).filter(|to| {
             let is_too_old = self.is_too_old(from, *to) || self.is_too_old(*to, from);
             self.hosts[*to].id() == node && !is_too_old
@@ -93,28 +92,6 @@ impl Cluster {
             let pause = REDIAL_US.draw(&mut self.random(Purpose::Connection, from as u64));
             self.events.add(self.now_us + pause, Event::Dial { of, node });
         }
-    }
-
-    /// Checks that a node dials a member whose running process it has met at that process's
-    /// address.
-    fn check_address(&self, from: usize, node: NodeId, address: &str) -> Result<(), Violation> {
-        let Some(process) = &self.hosts[from].process else { return Ok(()) };
-        let Some(met) = process.met.get(&node) else { return Ok(()) };
-        let peer = &self.hosts[met.host];
-        let is_member = process.membership.view().is_some_and(|view| view.is_member(node));
-        // A stale view may list a node that gossip has already removed.
-        let is_removed = |row: &Row| row.node == node && row.status == Status::Removed;
-        if !is_member || process.membership.rows().any(is_removed) {
-            return Ok(());
-        }
-        if !peer.is_run(*met) || *peer.member.address == *address {
-            return Ok(());
-        }
-        let why = format!(
-            "{} dials {} at {address}, although it has met it at {}",
-            self.hosts[from].member.name, peer.member.name, peer.member.address
-        );
-        Err(Violation { property: Property::NewestAddressesAreDialled, about: None, why })
     }
 
     /// Runs the handshake, in which each side checks that the other's incarnation is not outdated
@@ -180,8 +157,8 @@ impl Cluster {
         if let Meeting::Seed(peer) | Meeting::Greeted(peer) = &meeting {
             let run =
                 self.host_of(peer.node).and_then(|at| Some(self.hosts[at].process.as_ref()?.run));
-            if let (Some(run), Some(process)) = (run, &mut self.hosts[host].process) {
-                process.met.insert(peer.node, run);
+            if let Some(run) = run {
+                self.ghost.processes[host].met.insert(peer.node, run);
             }
         }
         let Some(process) = &mut self.hosts[host].process else { return };
@@ -196,10 +173,7 @@ impl Cluster {
 
     /// Returns the id, incarnation and address that a running node announces.
     pub(crate) fn announcement(&self, host: usize) -> LastSeenIncarnation {
-        let at = &self.hosts[host];
-        let mut run = at.disk.past.last();
-        run.commits = run.commits.max(at.disk.commits);
-        LastSeenIncarnation { node: at.id(), run, address: at.member.address.clone() }
+        self.hosts[host].announcement()
     }
 
     /// Persists the peer incarnations learned by gossip, and reports the store's commit count to

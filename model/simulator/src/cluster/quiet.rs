@@ -9,6 +9,18 @@ use super::Cluster;
 use crate::host::{Host, Process};
 
 impl Cluster {
+    /// Records that the cluster is quiet, which resets the count of lost disks, and checks
+    /// convergence, its cost, and repair under further writes.
+    pub fn note_quiet(&mut self) {
+        let _guard = self.enable_mutant();
+        // The final reads must not wait behind the redundant pages that a slow link still queues.
+        if self.adversary.is_retired {
+            self.set_network(crate::Network { bytes_per_s: None, ..self.settings.network });
+        }
+        let checked = self.checks().check_quiet().and_then(|()| self.check_busy_trees());
+        self.record_violation(checked);
+    }
+
     /// Returns the reasons why the cluster is not quiet, such as a membership change or reap in
     /// progress, a stopped node, a pending handoff, a corrupt record, or differing Merkle trees.
     pub fn unsettled(&self) -> Vec<String> {

@@ -14,7 +14,7 @@ use cartwheel_protocol::{
     wire_version::BASE_VERSION,
 };
 
-use super::{Cluster, Observed, adversary::RELEASE_AT_VIEW, scripted::Signal};
+use super::{Cluster, Observed, adversary::RELEASE_AT_VIEW, checks::ShardGhost, scripted::Signal};
 use crate::{
     event::{Envelope, Event, Run},
     host::{Process, Shard},
@@ -53,23 +53,28 @@ impl<'a> ShardIo<'a> {
         self.cluster.shard_of(self.run, self.shard).expect("a process outlives its turn")
     }
 
+    fn ghost_mut(&mut self) -> &mut ShardGhost {
+        self.cluster.ghost.shard_mut(self.run.host, self.shard)
+    }
+
     /// Shows an input to the checks and traces. Returns the size of a request's record.
     fn begin_step(&mut self, input: &Input) -> usize {
         let Self { run: Run { host, .. }, shard, .. } = *self;
         self.step = Step::default();
         let mut record_bytes = 0;
         if let Input::Request { number, request } = input {
-            record_bytes = self.cluster.note_start(host, shard, *number, request);
+            record_bytes = self.cluster.checks().note_start(host, shard, *number, request);
         } else if let Input::Message { from, message } = input {
-            self.shard_mut().held_messages -= usize::from(!is_page_request(message));
-            let stale = &mut self.shard_mut().stale;
+            self.ghost_mut().held_messages -= usize::from(!is_page_request(message));
+            let stale = &mut self.ghost_mut().stale;
             let found = stale.iter().position(|it| it == message).map(|at| stale.swap_remove(at));
-            self.cluster.transfers.is_delivering_stale = found.is_some();
-            self.step.has_cold_copies = self.cluster.count_cold_copies(*from, host, message);
+            self.cluster.ghost.transfers.is_delivering_stale = found.is_some();
+            self.step.has_cold_copies =
+                self.cluster.checks().count_cold_copies(*from, host, message);
         }
 
         let cluster = &mut *self.cluster;
-        cluster.check_input(host, shard, input);
+        cluster.checks().check_input(host, shard, input);
         self.step.cause = cluster.watched.is_some().then(|| input.to_string());
         cluster.note_input(host, shard, input);
         if let Some(behaviour) = &mut cluster.behaviour {
@@ -77,7 +82,8 @@ impl<'a> ShardIo<'a> {
         }
         if let Input::View(view) = input {
             cluster.release_withheld(host, RELEASE_AT_VIEW);
-            self.step.has_other_layouts = Some(cluster.note_view(host, shard, view));
+            self.step.has_other_layouts = Some(cluster.checks().note_view(host, shard, view));
+            self.shard_mut().view = Some(view.clone());
         }
         record_bytes
     }
@@ -105,9 +111,9 @@ impl<'a> ShardIo<'a> {
         let cluster = &mut *self.cluster;
         let at = &cluster.hosts[self.run.host];
         cluster.network.traffic.reads += at.disk.reads.get();
-        cluster.transfers.writing_steps += u64::from(at.disk.written().next().is_some());
+        cluster.ghost.transfers.writing_steps += u64::from(at.disk.written().next().is_some());
         if let Input::Timeout(Timer::Handoff | Timer::HandoffPage | Timer::Transfer(_)) = input {
-            cluster.transfers.handoff_reads += at.disk.reads.get();
+            cluster.ghost.transfers.handoff_reads += at.disk.reads.get();
         }
         if let Some(behaviour) = &mut cluster.behaviour {
             effects.iter().for_each(|effect| behaviour.effect(at.id(), effect));
@@ -154,10 +160,10 @@ impl Io for ShardIo<'_> {
     }
 
     fn receive(&mut self) -> Option<ShardEvent<u64>> {
-        let shard = self.shard_mut();
-        let event = shard.inbox.pop_front()?;
+        let event = self.shard_mut().inbox.pop_front()?;
         if let ShardEvent::Messages { messages, .. } = &event {
-            shard.held_messages += messages.iter().filter(|it| !is_page_request(it)).count();
+            self.ghost_mut().held_messages +=
+                messages.iter().filter(|it| !is_page_request(it)).count();
         }
         Some(event)
     }
@@ -181,7 +187,7 @@ impl Io for ShardIo<'_> {
         let Self { run: Run { host, .. }, shard, .. } = *self;
         // The time has no effects, and so is neither traced nor checked.
         if let Input::Time(time) = input {
-            self.shard_mut().time = time;
+            self.ghost_mut().time = time;
             self.cluster.observer.inspect(|observe| observe(Observed::Input(&input)));
             self.run_step(replica, storage, &input, effects);
             return 0;
@@ -198,25 +204,26 @@ impl Io for ShardIo<'_> {
 
         // Claims are checked against the storage as the step left it, before any effect runs.
         let cluster = &mut *self.cluster;
-        cluster.check_store(host);
-        cluster.check_step(host, shard, replica, &input, effects);
-        cluster.note_duties(host, shard, effects);
+        cluster.checks().check_store(host);
+        cluster.checks().check_step(host, shard, replica, &input, effects);
+        cluster.checks().note_duties(host, shard, effects);
         for effect in effects.iter() {
             if let Effect::Reply { number, response } = effect {
-                cluster.check_reply(host, *number, response);
+                cluster.note_reply(host, *number, response);
+                cluster.checks().check_reply(host, *number, response);
             }
         }
 
         effects.retain(|effect| cluster.passes_hook(host, || Signal::Effect(effect.clone())));
         if let Input::Timeout(timer) = input {
-            cluster.maybe_plan_probe(host, timer);
+            cluster.checks().maybe_plan_probe(host, timer);
         }
         record_bytes
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
         if message.claims_fitness() {
-            self.cluster.record_violation(self.cluster.check_fit(self.run, message.view()));
+            self.cluster.check(|checks| checks.check_fit(self.run, message.view()));
         }
         self.cluster.send(self.run.host, to, Envelope::Shard(Box::new(message)));
     }
@@ -231,7 +238,7 @@ impl Io for ShardIo<'_> {
 
     fn flush(&mut self, commit: Option<Commit>) {
         if let Some(commit) = commit {
-            self.cluster.check_encodings(self.run.host, &commit);
+            self.cluster.checks().check_encodings(self.run.host, &commit);
             self.cluster.hosts[self.run.host].disk.queue(commit);
         }
         self.cluster.maybe_sync(self.run.host);
@@ -248,20 +255,20 @@ impl Io for ShardIo<'_> {
     fn end_step(&mut self, _: &Replica) {
         let host = self.run.host;
         let cluster = &mut *self.cluster;
-        cluster.check_written(host);
+        cluster.checks().check_written(host);
         cluster.maybe_inject_after_write(self.run);
-        self.step.has_other_layouts.into_iter().for_each(|has| cluster.check_reads(has));
+        self.step.has_other_layouts.into_iter().for_each(|has| cluster.checks().check_reads(has));
         if self.step.has_cold_copies {
-            cluster.count_needed_copies(host);
+            cluster.checks().count_needed_copies(host);
         }
-        cluster.transfers.is_delivering_stale = false;
+        cluster.ghost.transfers.is_delivering_stale = false;
         if let Some(cause) = self.step.cause.take() {
             cluster.trace_entry(host, || cause);
         }
     }
 
     fn note_dropped(&mut self, what: Dropped) {
-        self.shard_mut().held_messages -= usize::from(what == Dropped::Message);
+        self.ghost_mut().held_messages -= usize::from(what == Dropped::Message);
         self.cluster.counts.lost += 1;
     }
 

@@ -27,7 +27,7 @@ impl Cluster {
         {
             self.events.add(self.now_us, Event::Synced { of: process.run, step });
         }
-        self.transfers.faults += 1;
+        self.ghost.transfers.faults += 1;
         let change = if is_hung { "hangs" } else { "resumes" };
         self.trace_member(host, &format!("has a disk that {change}"));
         self.trace_entry(host, || format!("its disk {change}"));

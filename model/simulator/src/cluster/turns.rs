@@ -103,7 +103,7 @@ impl Cluster {
         let at = self.shard_mut(host, shard).expect("a process outlives its turn");
         at.driver = Some(driver);
         let due_us = if at.inbox.is_empty() { due_us } else { Some(now_us) };
-        self.check_turn(host, shard, due_us);
+        self.checks().check_turn(host, shard, due_us);
         if let Some(due_us) = due_us {
             self.schedule_turn(host, shard, due_us.max(now_us));
         }

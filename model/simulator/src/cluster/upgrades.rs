@@ -7,16 +7,16 @@
 //! next version. A node may be rolled back at any time after that, so the outcome may list an old
 //! node. Such a node is refused by its peers, or cannot open its store, until it is upgraded again.
 
-use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     format::{decode_persistent_state, encode_persistent_state},
     id::NodeId,
-    membership::{Decree, MemberInput, MemberMessage, MemberTimer, Proposal, StagedChange},
+    membership::{MemberInput, StagedChange},
     ring::Command,
     wire_version::Formats,
 };
 
 use super::{Cluster, Purpose};
+use crate::host::Host;
 
 /// The probability of a rollback just before the command is staged, when every peer has seen the
 /// node with the next version.
@@ -49,8 +49,8 @@ impl Cluster {
         let mut rng = self.random(Purpose::Adversary, host as u64);
         let old: Vec<usize> =
             (0..self.hosts.len()).filter(|at| self.hosts[*at].has_old_binary).collect();
-        let is_unfinished = !self.uses_next_version(host);
-        let stages = is_unfinished && old.is_empty() && !self.has_staged_upgrade(host);
+        let is_unfinished = !self.hosts[host].uses_next_version();
+        let stages = is_unfinished && old.is_empty() && !self.hosts[host].has_staged_upgrade();
         if is_unfinished && rng.chance(if stages { LATE_ROLLBACK } else { ROLLBACK }) {
             let other =
                 (host + 1 + rng.below(self.hosts.len() as u64 - 1) as usize) % self.hosts.len();
@@ -109,7 +109,7 @@ impl Cluster {
 
     /// Whether the node on `host` refuses the one on `peer`, whose binary is older than its view.
     pub(super) fn is_too_old(&self, peer: usize, host: usize) -> bool {
-        self.hosts[peer].has_old_binary && self.uses_next_version(host)
+        self.hosts[peer].has_old_binary && self.hosts[host].uses_next_version()
     }
 
     /// Closes a node's connections to the peers that it now refuses.
@@ -127,116 +127,27 @@ impl Cluster {
         let Some(process) = &self.hosts[host].process else { return };
         let peer = process.connected.get(&node);
         let version = peer.map(|peer| self.formats(host).newest.min(self.formats(*peer).newest));
-        if let Some(process) = &mut self.hosts[host].process {
-            match version == Some(NEXT.newest) {
-                true => process.upgraded_peers.insert(node),
-                false => process.upgraded_peers.remove(&node),
-            };
-        }
+        let upgraded_peers = &mut self.ghost.processes[host].upgraded_peers;
+        match version == Some(NEXT.newest) {
+            true => upgraded_peers.insert(node),
+            false => upgraded_peers.remove(&node),
+        };
         self.step_member(host, MemberInput::WireVersion { node, version });
-    }
-
-    /// Before a node begins a ballot, records whom it suspects, and a member, draining node or
-    /// staged joiner that is not connected with the next version.
-    pub(super) fn note_ballot(&mut self, host: usize, input: &MemberInput) {
-        let me = self.hosts[host].id();
-        if let MemberInput::Timeout(MemberTimer::Propose) = input
-            && let Some(process) = &mut self.hosts[host].process
-            && let Some(view) = process.membership.view()
-        {
-            let joiners = process.membership.staged().filter_map(|staged| {
-                let (Command::Join(new) | Command::Replace { new, .. }) =
-                    staged.change.command()?
-                else {
-                    return None;
-                };
-                Some(new.id)
-            });
-            let mut peers = view.listed().into_iter().chain(joiners).filter(|node| *node != me);
-            process.upgrade_blocker = peers.find(|node| !process.upgraded_peers.contains(node));
-            process.suspected_at_ballot = process.membership.suspected();
-        }
-    }
-
-    /// Checks a message of a node whose view has the old version: it gossips the new command only
-    /// to upgraded peers, and proposes it only if no node was missing when the ballot began. A
-    /// proposal that an earlier vote binds is exempt, because it may have been decided.
-    pub(super) fn check_sent_version(
-        &self,
-        host: usize,
-        to: NodeId,
-        message: &MemberMessage,
-    ) -> Result<(), Violation> {
-        let process = self.hosts[host].process.as_ref();
-        let Some(process) = process.filter(|_| !self.uses_next_version(host)) else {
-            return Ok(());
-        };
-        let what = if let MemberMessage::GossipOk { staged, .. } = message
-            && staged.iter().any(|of| is_new(&of.change))
-            && !process.upgraded_peers.contains(&to)
-        {
-            format!("gossips the upgrade to {to}, which is not connected with the new wire version")
-        } else if let MemberMessage::Accept(.., Proposal { decree, is_bound: false }) = message
-            && raises_version(decree)
-            && let Some(node) = process.upgrade_blocker
-        {
-            let is_old = self.host_of(node).is_some_and(|at| self.hosts[at].has_old_binary);
-            format!(
-                "proposes the upgrade, although {node} was not connected with the new wire version \
-                 when the ballot began{}",
-                if is_old { ", and has the old binary" } else { "" }
-            )
-        } else {
-            return Ok(());
-        };
-        Err(self.violates_upgrade(host, &what))
-    }
-
-    /// Checks that an old node runs with no command, vote or view of the next version, and that a
-    /// view with a new command has that version.
-    pub(super) fn check_wire_version(&self, host: usize) -> Result<(), Violation> {
-        let at = &self.hosts[host];
-        let Some(process) = &at.process else { return Ok(()) };
-        let Some(view) = process.membership.view() else { return Ok(()) };
-        let is_raised = self.uses_next_version(host);
-        let has_voted = || {
-            let saved = at.disk.saved();
-            saved.is_some_and(|of| of.accepted.iter().any(|vote| raises_version(&vote.decree)))
-        };
-        let what = if at.has_old_binary
-            && (is_raised || self.has_staged_upgrade(host) || has_voted())
-        {
-            "runs the old binary with a command, vote or view of the new wire version".to_owned()
-        } else if !is_raised
-            && let Some(staged) = view.change().commands.iter().find(|of| is_new(&of.change))
-        {
-            format!("applies {staged} and keeps the old wire version")
-        } else {
-            return Ok(());
-        };
-        Err(self.violates_upgrade(host, &what))
-    }
-
-    /// Whether a node runs, and has staged a command that the old binary lacks.
-    pub(super) fn has_staged_upgrade(&self, host: usize) -> bool {
-        let process = self.hosts[host].process.as_ref();
-        process.is_some_and(|process| process.membership.staged().any(|of| is_new(&of.change)))
-    }
-
-    /// Whether a node runs, and its view has the next version.
-    fn uses_next_version(&self, host: usize) -> bool {
-        let view = self.hosts[host].process.as_ref().and_then(|of| of.membership.view());
-        view.is_some_and(|view| view.wire_version() == NEXT.newest)
-    }
-
-    fn violates_upgrade(&self, host: usize, what: &str) -> Violation {
-        let why = format!("{} {what}", self.hosts[host].member.name);
-        Violation { property: Property::UpgradesWaitForEveryNode, about: None, why }
     }
 }
 
-fn raises_version(decree: &Decree) -> bool {
-    matches!(decree, Decree::Joint { commands, .. } if commands.iter().any(|of| is_new(&of.change)))
+impl Host {
+    /// Whether the node runs, and has staged a command that the old binary lacks.
+    pub(super) fn has_staged_upgrade(&self) -> bool {
+        let process = self.process.as_ref();
+        process.is_some_and(|process| process.membership.staged().any(|of| is_new(&of.change)))
+    }
+
+    /// Whether the node runs, and its view has the next version.
+    pub(super) fn uses_next_version(&self) -> bool {
+        let view = self.process.as_ref().and_then(|of| of.membership.view());
+        view.is_some_and(|view| view.wire_version() == NEXT.newest)
+    }
 }
 
 /// Whether the old binary lacks a change's command. The core's own answer is under test.
@@ -248,7 +159,7 @@ pub(super) fn is_new(change: &StagedChange) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Adversary, Settings, host::Host};
+    use crate::{Adversary, Settings};
 
     /// Returns three upgraded nodes, of which the first has staged the new command.
     fn upgrading() -> Cluster {
@@ -265,7 +176,7 @@ mod tests {
     fn outcome(cluster: &mut Cluster) -> [bool; 3] {
         cluster.run_until(cluster.now_us + 10_000_000);
         assert_eq!(cluster.violation(), None);
-        [0, 1, 2].map(|host| cluster.uses_next_version(host))
+        [0, 1, 2].map(|host| cluster.hosts[host].uses_next_version())
     }
 
     #[test]

@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     record::{Record, Storage, Stored},
 };
 
-use crate::disk::ShardDisk;
+use crate::disk::{Disk, ShardDisk};
 
 /// The length to which an entry is cut in a message.
 const MAX_ENTRY_CHARS: usize = 60;
@@ -27,7 +27,9 @@ pub(crate) struct Mismatch {
 
 /// Sends every call to both storages, and gives the core the oracle's answers.
 pub(crate) struct Compared<'a> {
-    pub(crate) oracle: ShardDisk<'a>,
+    pub(crate) disk: &'a mut Disk,
+    pub(crate) shard: u16,
+    pub(crate) shards: u16,
     /// The driver's records, if the disk has a real store.
     pub(crate) records: Option<Records<'a>>,
     /// The first difference.
@@ -99,9 +101,15 @@ fn difference(read: &Record, written: &Record) -> String {
     format!("with the right entries, but otherwise as {read_rest} instead of {written_rest}")
 }
 
+impl Compared<'_> {
+    fn oracle(&self) -> ShardDisk<'_> {
+        ShardDisk { disk: self.disk, shard: self.shard, shards: self.shards }
+    }
+}
+
 impl Storage for Compared<'_> {
     fn read(&self, key: &RecordKey) -> Stored {
-        let written = self.oracle.read(key);
+        let written = self.oracle().read(key);
         if let Some(records) = &self.records
             && let Err(mismatch) = compare(key, &records.read(key), &written)
         {
@@ -114,7 +122,7 @@ impl Storage for Compared<'_> {
         if let Some(records) = &mut self.records {
             records.write(key.clone(), record.clone());
         }
-        self.oracle.write(key, record);
+        self.disk.write(self.shard, key, record);
     }
 
     fn scan(
@@ -123,7 +131,7 @@ impl Storage for Compared<'_> {
         until: Option<Partition>,
         limit: usize,
     ) -> Vec<(RecordKey, Stored)> {
-        let written = self.oracle.scan(from, until, limit);
+        let written = self.oracle().scan(from, until, limit);
         if let Some(records) = &self.records
             && let Err(mismatch) = compare_pages(&records.scan(from, until, limit), &written)
         {

@@ -15,7 +15,7 @@ use cartwheel_protocol::{
     view::{Change, View},
 };
 
-use crate::cluster::Cluster;
+use super::Checks;
 
 /// Ghost state: the history of the nodes that views have listed.
 #[derive(Clone, Debug, Default)]
@@ -26,16 +26,16 @@ pub(crate) struct Listings {
     forgotten: BTreeSet<NodeId>,
 }
 
-impl Cluster {
+impl Checks<'_> {
     /// Checks that a node is dropped from the view only by a finished `Forget` command.
     pub(crate) fn check_listed(&mut self, view: &Arc<View>) {
-        let latest = &mut self.listings.latest;
+        let latest = &mut self.ghost.listings.latest;
         if latest.as_ref().is_some_and(|latest| latest.id().epoch() >= view.id().epoch()) {
             return;
         }
         let Some(before) = latest.replace(view.clone()) else { return };
         for node in before.listed().into_iter().filter(|node| !view.lists(*node)) {
-            self.listings.forgotten.insert(node);
+            self.ghost.listings.forgotten.insert(node);
             let forgets = |staged: &Staged| command_of(staged) == Some(&Command::Forget(node));
             if view.next().is_some() || !before.change().commands.iter().any(forgets) {
                 let why = format!(
@@ -51,22 +51,23 @@ impl Cluster {
     /// Records a change that a node is about to accept from an operator.
     pub(crate) fn note_accepted(&mut self, host: usize, input: &MemberInput) {
         if let MemberInput::Stage(staged) = input
-            && let Some(process) = &mut self.hosts[host].process
+            && let Some(process) = &self.hosts[host].process
             && process.membership.staged().count() < Staged::MAX
         {
-            process.accepted.push(staged.clone());
+            self.ghost.processes[host].accepted.push(staged.clone());
         }
     }
 
     /// Checks that a node drops an accepted change only if it is settled, expired or redundant.
     pub(crate) fn check_accepted(&mut self, host: usize) {
         let node = self.hosts[host].id();
-        let Some(process) = &mut self.hosts[host].process else { return };
+        let Some(process) = &self.hosts[host].process else { return };
         let membership = &process.membership;
         let is_dropped = |change: &mut Staged| membership.staged().all(|of| of.id != change.id);
-        let dropped: Vec<Staged> = process.accepted.extract_if(.., is_dropped).collect();
+        let dropped: Vec<Staged> =
+            self.ghost.processes[host].accepted.extract_if(.., is_dropped).collect();
         let is_lost = |staged: &Staged| {
-            membership.view().is_none_or(|view| !self.listings.is_complete(view, staged))
+            membership.view().is_none_or(|view| !self.ghost.listings.is_complete(view, staged))
         };
         if let Some(lost) = dropped.into_iter().find(is_lost) {
             let why = format!(
@@ -104,7 +105,9 @@ impl Cluster {
 
         let added = commands.iter().filter(|staged| !view.change().settled.contains(&staged.id));
         let mut successors = added.filter_map(auto_successor);
-        if let Some(new) = successors.find(|new| process.suspected_at_ballot.contains(new)) {
+        if let Some(new) =
+            successors.find(|new| self.ghost.processes[host].suspected_at_ballot.contains(new))
+        {
             let node = self.hosts[host].id();
             let why = format!("{node} suspects {new}, and proposes that it replace a member.");
             self.report_violation(Property::VanishedSuccessorsEvictNobody, why);

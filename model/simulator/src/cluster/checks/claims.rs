@@ -16,17 +16,13 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-use super::object_of;
-use crate::{
-    cluster::Cluster,
-    disk::ShardDisk,
-    host::{Shard, Write},
-};
+use super::{Checks, ghost::ShardGhost, object_of, replies::Write};
+use crate::disk::ShardDisk;
 
 /// One in this many writing steps also checks the record's digest and its backup pages.
 const AUDIT_ONE_IN: u64 = 64;
 
-impl Cluster {
+impl Checks<'_> {
     /// Checks the claims of a shard's last step against its storage, and periodically checks its
     /// backup pages (rule I5) and digests too.
     pub(crate) fn check_step(
@@ -37,15 +33,16 @@ impl Cluster {
         input: &Input,
         effects: &[Effect],
     ) {
-        if self.skips_claims {
+        if self.ghost.skips_claims {
             return;
         }
 
-        let at = &mut self.hosts[host];
+        let at = &self.hosts[host];
         let node = at.id();
-        let Some(process) = &mut at.process else { return };
+        let Some(process) = &at.process else { return };
         let shards = process.shards.len() as u16;
-        let Shard { view, time, reads, receipts, .. } = &mut process.shards[usize::from(shard)];
+        let view = &process.shards[usize::from(shard)].view;
+        let ShardGhost { time, reads, receipts, .. } = self.ghost.shard_mut(host, shard);
         reads.note_input(view.as_deref(), input);
         let Some(view) = view else { return };
 
@@ -53,7 +50,7 @@ impl Cluster {
         let mut written: Vec<(RecordKey, Stored)> = written.collect();
         written.reverse();
         let is_audit_due = at.disk.step().is_multiple_of(AUDIT_ONE_IN);
-        let storage = &ShardDisk { disk: &mut at.disk, shard, shards };
+        let storage = &ShardDisk { disk: &at.disk, shard, shards };
         let durable = &|key: &RecordKey| storage.disk.durable(key).clone();
         let step = Step {
             node,
@@ -93,9 +90,10 @@ impl Cluster {
         input: &Input,
         effects: &[Effect],
     ) -> Result<(), Violation> {
-        let at = &mut self.hosts[host];
-        let Some(process) = &mut at.process else { return Ok(()) };
-        let Shard { view, equal, .. } = &mut process.shards[usize::from(shard)];
+        let at = &self.hosts[host];
+        let Some(process) = &at.process else { return Ok(()) };
+        let view = &process.shards[usize::from(shard)].view;
+        let equal = &mut self.ghost.shard_mut(host, shard).equal;
 
         for (key, before, after) in at.disk.written() {
             let bucket = view.as_ref().and_then(|view| view.bucket(&key.key.bucket));
@@ -147,8 +145,8 @@ impl Cluster {
         };
         let is_due = |written: ViewId| written.epoch() < view.id().epoch();
         let claim = || format!("{} has caught up in {} on a disk", at.member.name, view.id());
-        let mut keys = self.ledger.strict_keys().filter(is_claimed);
-        keys.try_for_each(|key| self.ledger.claimed(key, at.disk.durable(key), is_due, claim))
+        let mut keys = self.ghost.ledger.strict_keys().filter(is_claimed);
+        keys.try_for_each(|key| self.ghost.ledger.claimed(key, at.disk.durable(key), is_due, claim))
     }
 
     /// Checks a record whose corruption mark was just cleared (rule W1). It must include every
@@ -171,10 +169,10 @@ impl Cluster {
         }
         let name = &at.member.name;
         let claim = || format!("{name} has recovered its record");
-        self.ledger.claimed(key, after, |written| written <= *found, claim)?;
+        self.ghost.ledger.claimed(key, after, |written| written <= *found, claim)?;
         let owners = view.owners(key.partition, bucket.n);
         let others = owners.iter().filter(|node| **node != at.id());
-        let is_behind = |node: &&NodeId| self.adopted.get(node) <= Some(found);
+        let is_behind = |node: &&NodeId| self.ghost.adopted.get(node) <= Some(found);
         let behind = others.filter(|node| !view.is_declared_lost(**node)).filter(is_behind).count();
         // An earlier acknowledgement from the corrupt replica may count too, unless its node is an
         // owner only in the next layout.
@@ -189,11 +187,11 @@ impl Cluster {
 
     /// Checks that a quorum of each layout has adopted the view in which a coordinator acknowledges
     /// a strict write (rule L2).
-    pub(crate) fn check_strict_quorum(&self, host: usize, write: &Write) -> Result<(), Violation> {
+    pub(super) fn check_strict_quorum(&self, host: usize, write: &Write) -> Result<(), Violation> {
         let at = &self.hosts[host];
         let partition = write.key.partition;
         let Some(view) = at.view_of(partition) else { return Ok(()) };
-        let has_adopted = |node: &&NodeId| self.adopted.get(node) >= Some(&view.id());
+        let has_adopted = |node: &&NodeId| self.ghost.adopted.get(node) >= Some(&view.id());
         let layouts = [Some(view.owners(partition, write.n)), view.next_owners(partition, write.n)];
         let counts = layouts.into_iter().flatten().map(|of| of.iter().filter(has_adopted).count());
         let Some(count) = counts.min().filter(|count| *count < usize::from(write.quorum)) else {
@@ -212,14 +210,14 @@ mod tests {
     use cartwheel_protocol::key::Partition;
 
     use super::*;
-    use crate::Settings;
+    use crate::{Cluster, Settings};
 
     #[test]
     fn a_pair_that_was_not_found_equal_must_not_be_skipped() {
         let mut cluster = Cluster::new(Settings::new(1, 3)).expect("the layout forms");
         cluster.run_until(5_000_000);
         assert_eq!(cluster.violation(), None);
-        cluster.hosts[0].process.as_mut().expect("it runs").shards[0].equal.pop_first();
+        cluster.ghost.shard_mut(0, 0).equal.pop_first();
         cluster.run_until(6_000_000);
         assert_eq!(
             cluster.violation().map(|of| of.property),
@@ -231,10 +229,11 @@ mod tests {
     fn a_node_has_not_drained_while_any_shard_stores_a_record() {
         let settings = Settings { shards: 2, ..Settings::new(1, 3) };
         let mut cluster = Cluster::new(settings).expect("the layout forms");
-        assert_eq!(cluster.check_drained(0), Ok(()));
+        assert_eq!(cluster.checks().check_drained(0), Ok(()));
         let key = RecordKey::start_of(Partition(1));
         cluster.hosts[0].disk.set(key, Stored::Found(Record::default()));
-        let violation = cluster.check_drained(0).expect_err("the second shard stores a record");
+        let violation =
+            cluster.checks().check_drained(0).expect_err("the second shard stores a record");
         assert_eq!(violation.property, Property::DrainedNodesAreEmpty);
     }
 }

@@ -5,19 +5,17 @@ use cartwheel_driver::commit::Commit;
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{Effect, Input};
 
-use crate::{
-    cluster::Cluster,
-    store::{Mismatch, is_head},
-};
+use super::Checks;
+use crate::store::{Mismatch, is_head};
 
 /// The timers of a shard are searched for a forgotten one after one in this many events.
 const SEARCH_ONE_IN: u64 = 16;
 
-impl Cluster {
+impl Checks<'_> {
     /// Reports the first difference between a host's real store and its oracle.
     pub(crate) fn check_store(&mut self, host: usize) {
-        let at = &mut self.hosts[host];
-        let Some(Mismatch { key, why, occasion }) = at.disk.mismatch.take() else { return };
+        let at = &self.hosts[host];
+        let Some(Mismatch { key, why, occasion }) = at.disk.mismatch.clone() else { return };
         let name = &at.member.name;
         let why = match key {
             Some(_) => format!("read by {name} {occasion} {why}"),
@@ -47,9 +45,8 @@ impl Cluster {
 
     /// Records the timers and fsyncs that a step has asked for.
     pub(crate) fn note_duties(&mut self, host: usize, shard: u16, effects: &[Effect]) {
-        let at = &mut self.hosts[host];
-        let Some(process) = &mut at.process else { return };
-        let shard = &mut process.shards[usize::from(shard)];
+        let at = &self.hosts[host];
+        let shard = self.ghost.shard_mut(host, shard);
         for effect in effects {
             match effect {
                 Effect::Sync(token) => shard.syncs.push_back((at.disk.step(), token.clone())),
@@ -64,9 +61,8 @@ impl Cluster {
 
     /// Checks that a timer which fires is due, and that the writes before an fsync are durable.
     pub(crate) fn check_input(&mut self, host: usize, index: u16, input: &Input) {
-        let at = &mut self.hosts[host];
-        let Some(process) = &mut at.process else { return };
-        let shard = &mut process.shards[usize::from(index)];
+        let at = &self.hosts[host];
+        let shard = self.ghost.shard_mut(host, index);
         let mistake = if let Input::Timeout(timer) = input {
             match shard.timers.remove(timer) {
                 None => "although that timer is not set",
@@ -96,19 +92,20 @@ impl Cluster {
         if !shard.inbox.is_empty() {
             return;
         }
+        let ghost = self.ghost.shard(host, index);
         let is_missed = |timer_us: &u64| due_us.is_none_or(|due_us| due_us > *timer_us);
-        let is_idle = shard.prefetches + shard.syncs.len() + shard.usage.in_flight == 0
+        let is_idle = shard.prefetches + ghost.syncs.len() + shard.usage.in_flight == 0
             && shard.replica().pending() == 0;
-        if shard.syncs.front().is_some_and(|(step, _)| *step <= at.disk.synced_step) {
+        if ghost.syncs.front().is_some_and(|(step, _)| *step <= at.disk.synced_step) {
             self.violate_duty(host, "does not learn of an fsync that has completed");
         } else if shard.prefetches == 0 && shard.usage.requests + shard.usage.messages > 0 {
             self.violate_duty(host, "has inputs that wait for a prefetch, but none is running");
-        } else if shard.prefetches == 0 && shard.held_messages > 0 {
+        } else if shard.prefetches == 0 && ghost.held_messages > 0 {
             self.violate_duty(host, "loses a message without counting it as dropped");
         } else if is_idle && process.calls.values().any(|of| *of == index) {
             self.violate_duty(host, "is idle, although a client waits for its response");
         } else if self.counts.events.is_multiple_of(SEARCH_ONE_IN)
-            && shard.timers.values().any(is_missed)
+            && ghost.timers.values().any(is_missed)
         {
             self.violate_duty(host, "takes no turn when a timer is due");
         }

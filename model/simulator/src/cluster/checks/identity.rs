@@ -6,17 +6,50 @@
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
-    id::Incarnation,
-    membership::{Claim, IdentityResponse, judge},
+    id::{Incarnation, NodeId},
+    membership::{Claim, IdentityResponse, Row, Status, judge},
 };
 
-use crate::{cluster::Cluster, disk::Disk, host::Host};
+use super::Checks;
+use crate::{disk::Disk, host::Host};
 
-impl Cluster {
-    /// Asks the core whether a new process on `store` may serve as the node at a host, and checks
+impl Checks<'_> {
+    /// Checks that a node dials a member whose running process it has met at that process's
+    /// address.
+    pub(crate) fn check_address(
+        &self,
+        from: usize,
+        node: NodeId,
+        address: &str,
+    ) -> Result<(), Violation> {
+        let Some(process) = &self.hosts[from].process else { return Ok(()) };
+        let Some(met) = self.ghost.processes[from].met.get(&node) else { return Ok(()) };
+        let peer = &self.hosts[met.host];
+        let is_member = process.membership.view().is_some_and(|view| view.is_member(node));
+        // A stale view may list a node that gossip has already removed.
+        let is_removed = |row: &Row| row.node == node && row.status == Status::Removed;
+        if !is_member || process.membership.rows().any(is_removed) {
+            return Ok(());
+        }
+        if !peer.is_run(*met) || *peer.member.address == *address {
+            return Ok(());
+        }
+        let why = format!(
+            "{} dials {} at {address}, although it has met it at {}",
+            self.hosts[from].member.name, peer.member.name, peer.member.address
+        );
+        Err(Violation { property: Property::NewestAddressesAreDialled, about: None, why })
+    }
+
+    /// Asks the core whether a new process on a host's `store` may serve as its node, and checks
     /// its verdict and every peer's handshake.
-    pub(crate) fn judge_store(&self, host: usize, store: &Disk) -> Result<Claim, Violation> {
+    pub(crate) fn judge_store(
+        &self,
+        host: usize,
+        store: fn(&Host) -> &Disk,
+    ) -> Result<Claim, Violation> {
         let at = &self.hosts[host];
+        let store = store(at);
         let name = &at.member.name;
         let violation =
             |why| Violation { property: Property::OnlyCurrentStoresServe, about: None, why };
@@ -26,10 +59,9 @@ impl Cluster {
 
         let mut heard = Vec::new();
         let mut is_behind = false;
-        for (index, peer) in self.hosts.iter().enumerate().filter(|(_, peer)| peer.is_responsive())
-        {
+        for peer in self.hosts.iter().filter(|peer| peer.is_responsive()) {
             let knows = peer.disk.known.last(at.id()).cloned();
-            heard.push(IdentityResponse { from: self.announcement(index), waits: false, knows });
+            heard.push(IdentityResponse { from: peer.announcement(), waits: false, knows });
             is_behind |= knows_more(peer);
             let handshake = peer.disk.known.clone().take(at.id(), &at.member.address, &past);
             if handshake.is_ok() == knows_more(peer) {

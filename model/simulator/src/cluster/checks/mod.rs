@@ -1,17 +1,20 @@
 //! Invariant checks, run after each step on the records that it touched.
 //!
-//! This file checks durability, and replica convergence once the cluster is quiet. The submodules
-//! check the claims that nodes make, the driver's duties, identity, write availability, refusals,
-//! reap rounds, membership changes, agreement on views, and the cost of transfers.
+//! A check is a method of [`Checks`], which sees the hosts read-only. What it must remember goes
+//! into the [`Ghost`] state. This file checks durability, and replica convergence once the cluster
+//! is quiet.
 
 mod changes;
 mod claims;
 mod duties;
+mod ghost;
 mod identity;
 mod quorums;
-mod refusals;
+mod replies;
 mod rounds;
+mod time;
 mod transfers;
+mod upgrades;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,11 +31,29 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-pub(crate) use self::{
-    changes::Listings, quorums::Probes, rounds::Rounds, transfers::Transfers, views::Known,
+pub(super) use self::{
+    ghost::{Ghost, ShardGhost},
+    time::MAX_ERROR_MS,
+    views::Known,
 };
-use super::{Cluster, commands::SPARE_BUCKET, entry_trace::shows, new_buckets::template_of};
-use crate::host::{Host, with_node_names};
+use super::{
+    Cluster, Counts, commands::SPARE_BUCKET, entry_trace::shows, member_trace::MemberTrace,
+    new_buckets::template_of,
+};
+use crate::{
+    Settings,
+    host::{Host, host_of, newest_view, with_node_names},
+};
+
+/// The checks of a cluster at one moment.
+pub(super) struct Checks<'a> {
+    settings: &'a Settings,
+    now_us: u64,
+    hosts: &'a [Host],
+    ghost: &'a mut Ghost,
+    counts: &'a mut Counts,
+    member_trace: Option<&'a mut MemberTrace>,
+}
 
 /// The disks of a cluster. With `must_run`, only copies on running nodes are counted.
 pub(crate) struct Disks<'a> {
@@ -86,33 +107,44 @@ pub(super) fn object_of(stored: &Stored) -> Option<&Object> {
 impl Cluster {
     /// Returns the first property violation. The simulation stops there.
     pub fn violation(&self) -> Option<&Violation> {
-        self.violation.as_ref()
+        self.ghost.violation.as_ref()
     }
 
-    /// Records that the cluster is quiet, which resets the count of lost disks, and checks
-    /// convergence, its cost, and repair under further writes.
-    pub fn note_quiet(&mut self) {
-        let _guard = self.enable_mutant();
-        // The final reads must not wait behind the redundant pages that a slow link still queues.
-        if self.adversary.is_retired {
-            self.set_network(crate::Network { bytes_per_s: None, ..self.settings.network });
-        }
+    /// Returns the checks, for those that record their own violations.
+    pub(super) fn checks(&mut self) -> Checks<'_> {
+        let Self { settings, now_us, hosts, ghost, counts, member_trace, .. } = self;
+        let member_trace = member_trace.as_mut();
+        Checks { settings, now_us: *now_us, hosts, ghost, counts, member_trace }
+    }
+
+    /// Runs a check that returns its violation, and records that.
+    pub(super) fn check(&mut self, check: impl FnOnce(&Checks<'_>) -> Result<(), Violation>) {
+        let checked = check(&self.checks());
+        self.record_violation(checked);
+    }
+
+    pub(super) fn record_violation(&mut self, checked: Result<(), Violation>) {
+        self.checks().record_violation(checked);
+    }
+}
+
+impl Checks<'_> {
+    /// Checks the convergence of a quiet cluster and its cost, and resets the count of lost disks.
+    pub(crate) fn check_quiet(&mut self) -> Result<(), Violation> {
         // Ignore the disks of nodes that have left.
-        let disks = Disks { hosts: &self.hosts, must_run: true };
-        let removals = self.ledger.quiet(&disks);
+        let disks = Disks { hosts: self.hosts, must_run: true };
+        let removals = self.ghost.ledger.quiet(&disks);
         // Guarantees: "and the loss of W − 1 disks"
         let checked = if self.settings.exceeds_fault_budget { Ok(()) } else { removals };
-        self.counts.promises = self.ledger.binding_promises();
+        self.counts.promises = self.ghost.ledger.binding_promises();
         self.counts.transfers = self.judged_transfers();
         let checked = checked.and_then(|()| self.check_owners()).and_then(|()| self.check_trees());
-        let checked = checked.and_then(|()| self.check_transfers());
-        let checked = checked.and_then(|()| self.check_busy_trees());
-        self.record_violation(checked);
+        checked.and_then(|()| self.check_transfers())
     }
 
     /// Checks that all owners store the same objects, as their equal Merkle trees imply.
     fn check_owners(&self) -> Result<(), Violation> {
-        let Some(view) = self.newest_view() else { return Ok(()) };
+        let Some(view) = newest_view(self.hosts) else { return Ok(()) };
         let mut first: BTreeMap<&RecordKey, (NodeId, &Stored, usize)> = BTreeMap::new();
         let mut differs = |key, node: NodeId, stored| {
             let (_, other, owners) = first.entry(key).or_insert((node, stored, 0));
@@ -145,8 +177,8 @@ impl Cluster {
 
     /// Checks that every Merkle root matches the stored records.
     fn check_trees(&self) -> Result<(), Violation> {
-        let Some(view) = self.newest_view() else { return Ok(()) };
-        for host in &self.hosts {
+        let Some(view) = newest_view(self.hosts) else { return Ok(()) };
+        for host in self.hosts {
             let shards = host.process.iter().flat_map(|process| &process.shards);
             for (tree, root) in shards.flat_map(|shard| shard.replica().trees()) {
                 let from = RecordKey::start_of(tree.partition);
@@ -181,24 +213,24 @@ impl Cluster {
             let partition = self.settings.partitions.of(&request.key);
             let key = RecordKey { partition, key: request.key.clone() };
             let cluster = self.settings.core.cluster;
-            self.ledger.invoked(number, &key, request, bucket, cluster);
+            self.ghost.ledger.invoked(number, &key, request, bucket, cluster);
         }
     }
 
     pub(crate) fn check_response(&mut self, number: u64, response: &Response) {
-        let counted = self.ledger.check_holders(number, response);
-        let disks = Disks { hosts: &self.hosts, must_run: false };
-        let checked = self.ledger.responded(number, response, &disks).and(counted);
+        let counted = self.ghost.ledger.check_holders(number, response);
+        let disks = Disks { hosts: self.hosts, must_run: false };
+        let checked = self.ghost.ledger.responded(number, response, &disks).and(counted);
         self.record_violation(checked);
     }
 
     /// Checks the records written by the last step on `host`.
     pub(crate) fn check_written(&mut self, host: usize) {
-        let disks = Disks { hosts: &self.hosts, must_run: false };
+        let disks = Disks { hosts: self.hosts, must_run: false };
         let mut checked = Ok(());
         for (key, before, after) in self.hosts[host].disk.written() {
-            self.ledger.held(self.hosts[host].id(), before, after);
-            checked = checked.and(self.ledger.written(key, before, after, &disks));
+            self.ghost.ledger.held(self.hosts[host].id(), before, after);
+            checked = checked.and(self.ghost.ledger.written(key, before, after, &disks));
             checked = checked.and_then(|()| self.check_repaired(host, key, before));
         }
         self.record_violation(checked);
@@ -215,15 +247,24 @@ impl Cluster {
             let listed =
                 self.hosts.iter().filter(|at| view.is_some_and(|view| view.lists(at.id())));
             let copies = listed.flat_map(|at| [at.disk.record(key), at.disk.durable(key)]);
-            checked = checked.and(self.ledger.reaped(key, before, copies));
+            checked = checked.and(self.ghost.ledger.reaped(key, before, copies));
             checked = checked.and_then(|()| self.check_cleared(key, before));
         }
         self.record_violation(checked);
     }
 
-    pub(crate) fn record_violation(&mut self, checked: Result<(), Violation>) {
-        if let (Err(violation), None) = (checked, &self.violation) {
-            self.violation = Some(Violation { why: with_node_names(&violation.why), ..violation });
+    fn host_of(&self, node: NodeId) -> Option<usize> {
+        host_of(self.hosts, node)
+    }
+
+    fn wall_clock_ms(&self) -> u64 {
+        self.settings.wall_clock_ms(self.now_us)
+    }
+
+    fn record_violation(&mut self, checked: Result<(), Violation>) {
+        if let (Err(violation), None) = (checked, &self.ghost.violation) {
+            self.ghost.violation =
+                Some(Violation { why: with_node_names(&violation.why), ..violation });
         }
     }
 }

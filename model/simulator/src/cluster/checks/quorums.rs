@@ -21,7 +21,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use crate::{cluster::Cluster, host::Process};
+use super::{Checks, ghost::ShardGhost};
 
 /// The minimum interval between probes triggered by timeouts, in microseconds.
 const PROBE_GAP_US: u64 = 500_000;
@@ -37,30 +37,30 @@ pub(crate) struct Probes {
     next_us: u64,
 }
 
-impl Cluster {
+impl Checks<'_> {
     /// Schedules a probe of a write whose fallback timer has fired, subject to a rate limit.
     pub(crate) fn maybe_plan_probe(&mut self, host: usize, timer: Timer) {
         if let Timer::Fallback(id) = timer
-            && self.now_us >= self.probes.next_us
+            && self.now_us >= self.ghost.probes.next_us
         {
-            self.probes.due.push((host, id.number));
+            self.ghost.probes.due.push((host, id.number));
         }
     }
 
     /// Schedules probes of the pending writes of a node that has adopted a new layout.
     pub(crate) fn plan_probes(&mut self, host: usize, view: &View) {
         let node = self.hosts[host].id();
-        let Some(process) = &mut self.hosts[host].process else { return };
+        let process = &mut self.ghost.processes[host];
         // Skip zone-spread writes: they may keep the slots of the old layout, whose zones differ.
         process.writes.retain(|_, write| write.has_slot(node, view) && !write.by_zone);
-        self.probes.due.extend(process.writes.keys().map(|number| (host, *number)));
+        self.ghost.probes.due.extend(process.writes.keys().map(|number| (host, *number)));
     }
 
     /// Runs the scheduled probes. All queued shard inputs must have been handled.
     pub(crate) fn run_probes(&mut self) {
-        while let Some((host, number)) = self.probes.due.pop() {
+        while let Some((host, number)) = self.ghost.probes.due.pop() {
             if let Some(checked) = self.probe(host, number) {
-                self.probes.next_us = self.now_us + PROBE_GAP_US;
+                self.ghost.probes.next_us = self.now_us + PROBE_GAP_US;
                 self.record_violation(checked);
             }
         }
@@ -75,7 +75,8 @@ impl Cluster {
             return None;
         }
         let process = at.process.as_ref().filter(|_| self.settings.core.fallbacks)?;
-        let write = process.writes.get(&number).filter(|of| !of.is_strict && of.quorum == 2)?;
+        let write = self.ghost.processes[host].writes.get(&number);
+        let write = write.filter(|of| !of.is_strict && of.quorum == 2)?;
         let view = at.view_of(write.key.partition)?;
 
         let members = view.layout().members();
@@ -87,9 +88,11 @@ impl Cluster {
             others = vec![*Rng::of(number, host as u64).pick(&others)?];
         }
 
+        let coordinator = process.shards[usize::from(write.shard)].replica();
+        let ghost = self.ghost.shard(host, write.shard);
         Some(others.into_iter().try_for_each(|member| {
             let peer = Replica::new(member.id, Incarnation(u64::MAX), self.settings.core.clone());
-            if is_acknowledged(process, write.shard, number, [at.id(), member.id], peer, view) {
+            if is_acknowledged(coordinator, ghost, number, [at.id(), member.id], peer, view) {
                 return Ok(());
             }
             let name = &at.member.name;
@@ -104,8 +107,8 @@ impl Cluster {
 /// Runs a write between a clone of its coordinator and one peer, and returns whether it succeeds.
 /// `nodes` is `[coordinator, peer]`. Empty stores suffice because the write carries its object.
 fn is_acknowledged(
-    process: &Process,
-    shard: u16,
+    coordinator: &Replica,
+    ghost: &ShardGhost,
     number: u64,
     nodes: [NodeId; 2],
     peer: Replica,
@@ -114,13 +117,12 @@ fn is_acknowledged(
     let is_probed = |id: &RequestId| id.number == number && id.caller == id.coordinator;
     let is_probed_timer = |timer: &Timer| matches!(timer, Timer::Fallback(id) if is_probed(id));
 
-    let coordinator = &process.shards[usize::from(shard)];
-    let mut timer = coordinator.timers.keys().copied().find(is_probed_timer);
-    let mut replicas = [coordinator.replica().clone(), peer];
+    let mut timer = ghost.timers.keys().copied().find(is_probed_timer);
+    let mut replicas = [coordinator.clone(), peer];
     let mut stores: [BTreeMap<RecordKey, Record>; 2] = Default::default();
 
     let mut inputs = VecDeque::from([(1, Input::View(view.clone()))]);
-    for (_, token) in &coordinator.syncs {
+    for (_, token) in &ghost.syncs {
         if let SyncToken::Coordinated(id, _) = token
             && is_probed(id)
         {

@@ -16,7 +16,8 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-use crate::{cluster::Cluster, disk::Disk, event::Run, host::Host};
+use super::Checks;
+use crate::{disk::Disk, event::Run, host::Host};
 
 /// The expected verdict of each node in every reap round so far.
 #[derive(Clone, Debug, Default)]
@@ -40,11 +41,11 @@ impl Rounds {
     }
 }
 
-impl Cluster {
+impl Checks<'_> {
     /// Computes the expected verdict of a shard that is about to adopt the view of a reap round.
     pub(crate) fn judge_disk(&mut self, host: usize, shard: u16, view: &View) {
         let at = &self.hosts[host];
-        let rounds = &mut self.rounds;
+        let rounds = &mut self.ghost.rounds;
         let (Some(page), Some(process)) = (view.page(), &at.process) else { return };
         let is_judge = shard_of(page.partition, process.shards.len() as u16) == shard;
         if !is_judge || rounds.judged.contains_key(&(view.id(), at.id())) {
@@ -71,9 +72,15 @@ impl Cluster {
     /// Checks a node's claim that it is fit for the reap round of `view`.
     pub(crate) fn check_fit(&self, run: Run, view: ViewId) -> Result<(), Violation> {
         let at = &self.hosts[run.host];
-        let reason = if self.rounds.judged.get(&(view, at.id())) != Some(&true) {
+        let reason = if self.ghost.rounds.judged.get(&(view, at.id())) != Some(&true) {
             "it was unfit when it adopted that view"
-        } else if self.rounds.unsynced.iter().any(|(round, of, _)| (*round, *of) == (view, run)) {
+        } else if self
+            .ghost
+            .rounds
+            .unsynced
+            .iter()
+            .any(|(round, of, _)| (*round, *of) == (view, run))
+        {
             "its verdict depends on unsynced writes"
         } else if prunes_live_actor(at, view) {
             "the round prunes a vector-clock entry of its current incarnation"
@@ -87,7 +94,7 @@ impl Cluster {
     /// Checks that a reaped record was part of a round in which all nodes were fit.
     pub(crate) fn check_cleared(&self, key: &RecordKey, before: &Stored) -> Result<(), Violation> {
         let Stored::Found(record) = before else { return Ok(()) };
-        if self.rounds.cleared.contains(&record.object.digest(&key.key)) {
+        if self.ghost.rounds.cleared.contains(&record.object.digest(&key.key)) {
             return Ok(());
         }
         let why = format!("{} is reaped without a round in which all nodes were fit", key.key);

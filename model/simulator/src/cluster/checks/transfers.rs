@@ -12,24 +12,20 @@ use std::collections::BTreeSet;
 use cartwheel_properties::{Property, Share, Violation};
 use cartwheel_protocol::{
     FreeSpace, Message, ReplicationPath,
-    bucket::Kind,
     id::{NodeId, PutId},
-    key::Key,
     object::{Entry, Object},
-    request::{Operation, Request},
     view::ViewId,
 };
 
-use super::object_of;
+use super::{Checks, object_of};
 use crate::{
-    cluster::{Cluster, Counts, Purpose},
+    cluster::{
+        Counts,
+        neighbours::{COLD_VALUE_BYTES, FIRST_COLD_ID},
+    },
     event::Envelope,
 };
 
-/// The lowest id of a cold value. The bits below it hold the time of the write and a number.
-const FIRST_ID: u128 = 1 << 126;
-/// The size of a cold value, in bytes.
-const VALUE_BYTES: usize = 1 << 10;
 /// The age from which a value's copies count. Until then, they may race with its replication.
 const COLD_AFTER_US: u64 = 1_000_000;
 /// On a congested network, that age grows by the longest queueing delay of this many hops: the
@@ -75,7 +71,7 @@ impl Transfers {
     /// Returns the id of the object's value, if that is a cold value and old enough to count.
     fn cold_id(&self, object: &Object, now_us: u64) -> Option<PutId> {
         let [(_, Entry::Value(value))] = object.entries() else { return None };
-        let written_us = (value.put_id.0 ^ FIRST_ID) >> 64;
+        let written_us = (value.put_id.0 ^ FIRST_COLD_ID) >> 64;
         let min_age_us = COLD_AFTER_US + RACING_HOPS * self.longest_queue_us;
         (written_us + u128::from(min_age_us) <= now_us.into()).then_some(value.put_id)
     }
@@ -93,31 +89,7 @@ impl Transfers {
     }
 }
 
-impl Cluster {
-    /// Sends a node its share of the cold values of one gossip period, unless the cluster is
-    /// expected to become quiet.
-    pub(crate) fn maybe_write_cold_values(&mut self, host: usize) {
-        let per_s = self.settings.cold_values_per_s;
-        if per_s == 0 || self.adversary.is_paused {
-            return;
-        }
-        let mut buckets = self.settings.buckets.iter();
-        let bucket = buckets.rfind(|bucket| bucket.kind == Kind::Register && !bucket.is_atomic);
-        let name = bucket.expect("cold values need a register bucket").name.clone();
-        let per_1000_periods =
-            per_s * u64::from(self.settings.gossip_every_ms) / self.hosts.len() as u64;
-        let rounding = self.random(Purpose::Neighbours, host as u64).below(1_000);
-        for _ in 0..(per_1000_periods + rounding) / 1_000 {
-            let key = Key::new(name.clone(), format!("cold-{}", self.requests).as_bytes());
-            let put_id =
-                PutId(FIRST_ID | u128::from(self.now_us) << 64 | u128::from(self.requests));
-            let value = vec![b'c'; VALUE_BYTES].into();
-            let operation = Operation::Put { context: None, put_id, time_us: 0, value };
-            let timeout_ms = 2_000;
-            self.request(host, Request { key, operation, quorum: None, strict: false, timeout_ms });
-        }
-    }
-
+impl Checks<'_> {
     /// Counts the cold values that a message delivers in the background to a host with disk space,
     /// and returns whether there are any.
     pub(crate) fn count_cold_copies(&mut self, from: NodeId, to: usize, message: &Message) -> bool {
@@ -131,7 +103,7 @@ impl Cluster {
         }
         // A holder whose disk hangs cannot adopt the owners' view, so no receipt ends its handoff.
         let is_hung = self.host_of(from).is_some_and(|host| self.hosts[host].is_hung);
-        let transfers = &mut self.transfers;
+        let transfers = &mut self.ghost.transfers;
         // A handoff is retransmitted without its objects, so a delay does not multiply them.
         let is_stale = transfers.is_delivering_stale && path != ReplicationPath::HandedOff;
         let is_excused = is_hung || is_stale;
@@ -149,19 +121,21 @@ impl Cluster {
     /// Counts the cold values that were new to a host in its last step.
     pub(crate) fn count_needed_copies(&mut self, host: usize) {
         let new = self.hosts[host].disk.written().filter(|(_, old, _)| object_of(old).is_none());
-        let needed = new
-            .filter_map(|(_, _, stored)| self.transfers.cold_id(object_of(stored)?, self.now_us));
-        self.transfers.needed += needed.count() as u64;
+        let needed = new.filter_map(|(_, _, stored)| {
+            self.ghost.transfers.cold_id(object_of(stored)?, self.now_us)
+        });
+        self.ghost.transfers.needed += needed.count() as u64;
     }
 
     /// Returns the number of redundant copies that the faults so far excuse.
     fn excused_copies(&self) -> u64 {
-        let Transfers { needed, faults, .. } = self.transfers;
-        let Counts { lost, duplicated, late, blocked, targeted_faults, .. } = self.counts;
+        let Transfers { needed, faults, .. } = self.ghost.transfers;
+        let Counts { lost, duplicated, late, blocked, targeted_faults, .. } = *self.counts;
         let faults = faults + lost + duplicated + late + blocked + targeted_faults;
-        let page = self.settings.core.page_bytes.div_ceil(VALUE_BYTES) as u64;
+        let page = self.settings.core.page_bytes.div_ceil(COLD_VALUE_BYTES) as u64;
         let pages = (1 + faults) * PAGES_PER_FAULT * u64::from(self.settings.shards);
-        let holders: Vec<NodeId> = self.transfers.handed_off.iter().map(|sent| sent.0).collect();
+        let holders: Vec<NodeId> =
+            self.ghost.transfers.handed_off.iter().map(|sent| sent.0).collect();
         let by_holder = holders.chunk_by(NodeId::eq).map(|sent| EAGER_HINTS.min(sent.len() as u64));
         let eager = by_holder.sum::<u64>().max(EAGER_HINTS);
         eager + (pages * page).min(MAX_EXCUSED * (needed + EAGER_HINTS))
@@ -169,14 +143,14 @@ impl Cluster {
 
     /// Returns this run if it has needed copies. It is judged if it is allowed few others.
     pub(super) fn judged_transfers(&self) -> Share {
-        let needed = self.transfers.needed;
+        let needed = self.ghost.transfers.needed;
         let is_judged = MAX_COPIES * needed + self.excused_copies() <= MAX_JUDGED * needed;
         (needed > 0).then_some(is_judged).into_iter().collect()
     }
 
     /// Checks the copies that were delivered so far against those that were needed.
     pub(super) fn check_transfers(&self) -> Result<(), Violation> {
-        let Transfers { delivered, needed, repeated, .. } = self.transfers;
+        let Transfers { delivered, needed, repeated, .. } = self.ghost.transfers;
         let excused = self.excused_copies();
         let what = if delivered > MAX_COPIES * needed + excused {
             format!("background transfers delivered {delivered} copies of cold values")

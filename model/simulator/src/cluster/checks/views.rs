@@ -1,7 +1,5 @@
 //! Membership checks: the views that shards receive, and the state that members persist and gossip.
 
-use std::sync::Arc;
-
 use cartwheel_properties::{
     KnownRow, Property, Violation, describe_save, known_rows, lost_knowledge, violated_by,
 };
@@ -11,25 +9,25 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-use super::Disks;
-use crate::cluster::Cluster;
+use super::{Checks, Disks};
 
 /// A node's gossip state, by peer.
 pub(crate) type Known = std::collections::BTreeMap<NodeId, KnownRow>;
 
-impl Cluster {
+impl Checks<'_> {
     /// Checks a view that a node installs in its shards.
     pub(crate) fn check_view(&mut self, host: usize, view: &View) {
         let node = self.hosts[host].id();
-        let latest_ms = self.wall_clock_ms().saturating_sub(self.min_age_ms.unwrap_or(0));
+        let latest_ms = self.wall_clock_ms().saturating_sub(self.ghost.min_age_ms.unwrap_or(0));
         let deleted = view.layout().buckets().iter().filter(|bucket| bucket.is_deleted());
-        deleted.for_each(|bucket| self.ledger.bucket_deleted(&bucket.name));
-        let finishes = view.next().is_none() && !self.decrees.is_known(view);
-        let unseen = finishes.then(|| self.decrees.unseen(view, |node| self.seen_by(node)));
-        self.decrees.awaits(view, 1);
-        self.fit_rounds += u64::from(self.decrees.view_installed(node, view, latest_ms));
+        deleted.for_each(|bucket| self.ghost.ledger.bucket_deleted(&bucket.name));
+        let finishes = view.next().is_none() && !self.ghost.decrees.is_known(view);
+        let unseen = finishes.then(|| self.ghost.decrees.unseen(view, |node| self.seen_by(node)));
+        self.ghost.decrees.awaits(view, 1);
+        self.ghost.fit_rounds +=
+            u64::from(self.ghost.decrees.view_installed(node, view, latest_ms));
         if let Some(why) = unseen.flatten() {
-            self.decrees.violate(Property::ChangesReachQuorum, why);
+            self.ghost.decrees.violate(Property::ChangesReachQuorum, why);
         }
         self.note_decrees();
     }
@@ -45,10 +43,10 @@ impl Cluster {
     /// Records that a shard has caught up in `view`. A node has caught up once all its shards have.
     pub(crate) fn shard_caught_up(&mut self, host: usize, shard: u16, view: ViewId) {
         let node = self.hosts[host].id();
-        let Some(process) = &mut self.hosts[host].process else { return };
+        let process = &mut self.ghost.processes[host];
         process.shards[usize::from(shard)].caught_up = Some(view.epoch());
         if process.shards.iter().all(|shard| shard.caught_up == Some(view.epoch())) {
-            self.decrees.shard_caught_up(node, view);
+            self.ghost.decrees.shard_caught_up(node, view);
         }
     }
 
@@ -58,7 +56,9 @@ impl Cluster {
         if let Some(before) = before
             && let Some(property) = violated_by(&before, saved)
         {
-            self.decrees.violate(property, describe_save(self.hosts[host].id(), &before, saved));
+            self.ghost
+                .decrees
+                .violate(property, describe_save(self.hosts[host].id(), &before, saved));
             self.note_decrees();
         }
     }
@@ -77,42 +77,47 @@ impl Cluster {
     pub(crate) fn check_known(&mut self, host: usize, before: &Known) {
         let node = self.hosts[host].id();
         if let Some(why) = self.known(host).and_then(|now| lost_knowledge(node, &now, before)) {
-            self.decrees.violate(Property::GossipStateIsMonotonic, why);
+            self.ghost.decrees.violate(Property::GossipStateIsMonotonic, why);
             self.note_decrees();
         }
     }
 
     /// Records the view that a shard is about to adopt. Returns whether its epoch changes.
-    pub(crate) fn note_view(&mut self, host: usize, shard: u16, view: &Arc<View>) -> bool {
+    pub(crate) fn note_view(&mut self, host: usize, shard: u16, view: &View) -> bool {
         self.judge_disk(host, shard, view);
-        self.ledger.adopted(view.id());
-        let newest = self.adopted.entry(self.hosts[host].id()).or_insert(view.id());
+        self.ghost.ledger.adopted(view.id());
+        let newest = self.ghost.adopted.entry(self.hosts[host].id()).or_insert(view.id());
         *newest = view.id().max(*newest);
-        let Some(process) = &mut self.hosts[host].process else { return false };
+        let Some(process) = &self.hosts[host].process else { return false };
         let has_waited = self.now_us < process.slow_until_us;
-        let before = process.shards[usize::from(shard)].view.replace(view.clone());
-        if shard == 0 && before.as_ref().is_some_and(|of| of.id().layout != view.id().layout) {
+        let before = process.shards[usize::from(shard)].view.as_ref();
+        if shard == 0 && before.is_some_and(|of| of.id().layout != view.id().layout) {
             self.plan_probes(host, view);
         }
         let Some(before) = before else { return true };
         let has_other_layouts = before.id().epoch() != view.id().epoch();
         if has_waited || (has_other_layouts && self.settings.disk.slow_ppm > 0) {
-            self.slow_view_changes_us.push(self.now_us);
+            self.ghost.slow_view_changes_us.push(self.now_us);
         }
         has_other_layouts
     }
 
     /// Checks strict reads after a shard has adopted a view.
     pub(crate) fn check_reads(&mut self, has_other_layouts: bool) {
-        let disks = Disks { hosts: &self.hosts, must_run: false };
-        let checked = self.ledger.viewed(has_other_layouts, &disks);
+        let disks = Disks { hosts: self.hosts, must_run: false };
+        let checked = self.ghost.ledger.viewed(has_other_layouts, &disks);
         self.record_violation(checked);
     }
 
     fn note_decrees(&mut self) {
-        let Some((property, why)) = self.decrees.violated().zip(self.decrees.why()) else { return };
+        let Some((property, why)) = self.ghost.decrees.violated().zip(self.ghost.decrees.why())
+        else {
+            return;
+        };
         let why = why.to_owned();
-        self.trace_violating_step();
+        if let (Some(trace), None) = (&mut self.member_trace, &self.ghost.violation) {
+            trace.add_omitted(self.now_us);
+        }
         self.record_violation(Err(Violation { property, about: None, why }));
     }
 }

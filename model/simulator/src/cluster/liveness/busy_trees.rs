@@ -53,7 +53,10 @@ impl Cluster {
 
         // Exchanges may still wait for the timeouts of earlier faults.
         let until_us = self.now_us + PATIENCE_US;
-        while !self.are_trees_known_equal() && self.violation.is_none() && self.now_us < until_us {
+        while !self.are_trees_known_equal()
+            && self.ghost.violation.is_none()
+            && self.now_us < until_us
+        {
             self.run_without_clients(self.now_us + rest_us);
         }
         let write_for = |cluster: &mut Self, us: u64| {
@@ -73,7 +76,7 @@ impl Cluster {
         loop {
             let pages = *self.counts.of_path(ReplicationPath::Exchanged);
             write_for(&mut self, rest_us);
-            if let Some(violation) = self.violation.take() {
+            if let Some(violation) = self.ghost.violation.take() {
                 return Err(violation);
             }
             let has = |host: &usize| object_of(self.hosts[*host].disk.record(&missed)).is_some();

@@ -90,7 +90,7 @@ impl Cluster {
         let mut waited_us = POLL_US;
         let violation = loop {
             self.run_without_clients(began_us + waited_us);
-            if let Some(violation) = self.violation.take() {
+            if let Some(violation) = self.ghost.violation.take() {
                 break violation;
             }
             match self.check_live_nodes() {
@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     pub(crate) fn run_without_clients(&mut self, until_us: u64) {
-        while self.now_us < until_us && self.violation.is_none() {
+        while self.now_us < until_us && self.ghost.violation.is_none() {
             self.outcomes.clear();
             self.run_until(until_us);
         }
@@ -131,18 +131,18 @@ impl Cluster {
         let core = &self.settings.core;
         let timeout_us = (u64::from(core.transfer_timeout_ms) * 1_000) << core.retransmit_doublings;
         self.run_without_clients(self.now_us + timeout_us);
-        self.transfers.writing_steps = 0;
+        self.ghost.transfers.writing_steps = 0;
         self.run_without_clients(self.now_us + SETTLE_US);
-        self.transfers.handoff_reads = 0;
+        self.ghost.transfers.handoff_reads = 0;
         self.run_without_clients(self.now_us + IDLE_INTERVALS * interval_us);
-        if let Some(violation) = self.violation.take() {
+        if let Some(violation) = self.ghost.violation.take() {
             return Err(violation);
         }
-        let reads = self.transfers.handoff_reads;
+        let reads = self.ghost.transfers.handoff_reads;
         // A new view changes the targets of all hints, and a write that was still queued on a slow
         // link may be a hint for a live owner.
         let is_new_view = self.newest_view().is_none_or(|new| new.id() != view.id());
-        if reads < hints as u64 || is_new_view || self.transfers.writing_steps > 0 {
+        if reads < hints as u64 || is_new_view || self.ghost.transfers.writing_steps > 0 {
             return Ok(());
         }
         let why = format!("{hints} hints cost {reads} reads in {IDLE_INTERVALS} handoff intervals");

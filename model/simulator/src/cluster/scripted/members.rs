@@ -220,7 +220,7 @@ impl Members {
 
     /// The number of reap rounds for which all nodes were fit.
     pub fn fit_rounds(&self) -> u64 {
-        self.cluster.fit_rounds
+        self.cluster.ghost.fit_rounds
     }
 
     /// All nodes, up or down.
@@ -314,10 +314,10 @@ impl Members {
         self.cluster.handle(event);
         // The cluster checks monotonicity only across a gossip step. Check the steps between too.
         if let Some(host) = learner
-            && let Some(known) = self.cluster.known(host)
+            && let Some(known) = self.cluster.checks().known(host)
         {
             let before = self.nodes.insert(host as u64 + 1, known).unwrap_or_default();
-            self.cluster.check_known(host, &before);
+            self.cluster.checks().check_known(host, &before);
         }
         self.take_effects();
         true

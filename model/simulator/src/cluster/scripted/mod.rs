@@ -50,7 +50,7 @@ impl Cluster {
     /// so that its test can show the resulting harm, such as a lost write.
     fn hooked(mut self, takes: fn(&Signal) -> bool) -> Self {
         self.hook = Some(Hook { takes, seen: Vec::new() });
-        self.skips_claims = self.settings.mutant.is_some();
+        self.ghost.skips_claims = self.settings.mutant.is_some();
         self
     }
 

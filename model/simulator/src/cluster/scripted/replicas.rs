@@ -17,6 +17,7 @@ use cartwheel_protocol::{
 use super::{Setup, Signal, host};
 use crate::{
     Cluster, Settings, Span,
+    cluster::checks::ShardGhost,
     disk::Disk,
     event::Events,
     host::{Host, Process},
@@ -273,8 +274,8 @@ impl Replicas {
     pub fn run_until_idle(&mut self) -> Vec<NodeEffect> {
         let mut effects = Vec::new();
         for _ in 0..10_000 {
-            let mut processes = self.cluster.hosts.iter().flat_map(|host| &host.process);
-            if self.net.is_empty() && processes.all(|process| process.shards[0].syncs.is_empty()) {
+            let mut shards = self.nodes.keys().filter_map(|id| self.ghost(*id));
+            if self.net.is_empty() && shards.all(|shard| shard.syncs.is_empty()) {
                 return effects;
             }
             for flight in std::mem::take(&mut self.net) {
@@ -319,7 +320,7 @@ impl Replicas {
 
     /// Returns a node's pending timers, sorted.
     pub fn timers(&self, id: NodeId) -> impl Iterator<Item = Timer> {
-        self.host(id).process.iter().flat_map(|process| process.shards[0].timers.keys().copied())
+        self.ghost(id).into_iter().flat_map(|shard| shard.timers.keys().copied())
     }
 
     /// Returns the effects of the last action, and records its replies, messages and reap requests.
@@ -343,6 +344,11 @@ impl Replicas {
             self.cluster.events = Events::default();
         }
         effects
+    }
+
+    /// Returns what a node's shard waits for, unless the node is down.
+    fn ghost(&self, id: NodeId) -> Option<&ShardGhost> {
+        self.is_up(id).then(|| self.cluster.ghost.shard(host(id.0), 0))
     }
 
     fn host(&self, id: NodeId) -> &Host {
