@@ -1,16 +1,16 @@
-//! The driver in generated scenarios: its turns, and a real store whose sizes small carts exceed.
+//! The driver in generated scenarios: its turns, and a store whose sizes small carts exceed.
 
 use cartwheel_environment::rng::Rng;
 use cartwheel_simulator::{DriverSettings, StoreSettings};
 
 use super::Scenario;
 
-/// Only the seeds that are multiples of this number have a real store, which takes time to run and
-/// to check.
+/// Only the seeds that are multiples of this number have a store with small sizes and audits, which
+/// take time. The others have a node's sizes.
 pub const STORE_EVERY: u64 = 3;
 
 impl Scenario {
-    /// Draws the limits of the shards' turns, and gives some scenarios a real store.
+    /// Draws the limits of the shards' turns, and gives some scenarios a small store.
     pub(super) fn draw_driver(&mut self, rng: &mut Rng) {
         let adversary = self.cluster.adversary.unwrap_or_default();
         let has_cold_values = self.cluster.cold_values_per_s.is_some();

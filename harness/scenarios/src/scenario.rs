@@ -152,7 +152,7 @@ pub struct ClusterPlan {
     /// The fsync latency; `None` is a healthy SSD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpeed>,
-    /// The shards' turns and stores; `None` gives each event a turn at once, without a real store.
+    /// The shards' turns and stores; `None` gives each event a turn at once, and a node's store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub driver: Option<DriverSettings>,
     /// The faults targeted at specific protocol steps, if any.

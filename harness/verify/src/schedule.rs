@@ -12,7 +12,7 @@
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
 //! A change of code that only the simulator runs triples the share of its seeds. A change of the
-//! driver alone gets only the simulator's lanes, and only seeds that have a real store.
+//! driver alone gets only the simulator's lanes, and only seeds whose store is audited.
 //!
 //! The comparison with the baseline steers the rest. A preset or seed that behaves differently
 //! exercises the change, so it is explored again and more deeply. Where most jobs differ, fresh
@@ -613,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn change_of_the_driver_alone_gets_only_seeds_with_a_real_store() {
+    fn change_of_the_driver_alone_gets_only_seeds_with_an_audited_store() {
         let crossings = vec![Job::Exhaust { preset: preset("tiny"), max_states: 1 }];
         let catalogue = Catalogue { all: vec![preset("only")], crossings, ..Catalogue::default() };
         let mut schedule = Schedule::new(1, catalogue, &[]).with_driver_only(true);

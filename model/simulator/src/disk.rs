@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_driver::{
-    commit::{self, Commit, ShardId, commit_round},
+    commit::{self, Commit, ShardId},
     storage::{self, Loaded, ShardStorage, encode_membership},
 };
 use cartwheel_environment::rng::Rng;
@@ -31,27 +31,22 @@ pub(crate) const MEMBERSHIP: u16 = u16::MAX;
 
 /// One node's disk.
 ///
-/// It holds the latest version of all data, and an undo log of the unsynced writes. If it also has
-/// a real [`Store`], these are its oracle.
+/// The driver reads and writes its [`Store`], and the checks read its [`Oracle`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
-    records: BTreeMap<RecordKey, Stored>,
+    pub(crate) oracle: Oracle,
     saved: Option<Arc<PersistentState>>,
-    /// Unsynced writes, oldest first.
-    tail: VecDeque<Write>,
     /// The writers' commits that wait for a round, each with the most recent step at its arrival.
     queued: VecDeque<(u64, Commit)>,
-    store: Option<Box<Store>>,
+    store: Store,
+    /// Whether the store is audited after its commits and crashes, which takes time.
+    is_audited: bool,
     /// The first difference between the store and the oracle.
     pub(crate) mismatch: Option<Mismatch>,
-    /// The number of the most recent step.
-    step: u64,
     /// The last step that an fsync has covered.
     pub(crate) synced_step: u64,
     /// The number of fsyncs that committed at least one write.
     pub(crate) commits: u64,
-    /// The reads through [`Storage`]: one per lookup or scan, and one per scanned record.
-    pub(crate) reads: Cell<u64>,
     /// The store's incarnation history.
     pub(crate) past: IncarnationHistory,
     /// The last seen incarnations of other nodes.
@@ -61,6 +56,18 @@ pub(crate) struct Disk {
     /// The latest progress of each peer's store that was reported to this node. Ghost state, which
     /// the checks use instead of `known`.
     pub(crate) peer_progress: BTreeMap<NodeId, Progress>,
+}
+
+/// The latest version of all records, and an undo log of the unsynced writes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Oracle {
+    records: BTreeMap<RecordKey, Stored>,
+    /// Unsynced writes, oldest first.
+    tail: VecDeque<Write>,
+    /// The number of the most recent step.
+    step: u64,
+    /// The reads through [`Storage`]: one per lookup or scan, and one per scanned record.
+    pub(crate) reads: Cell<u64>,
 }
 
 /// A store's last incarnation and commit count. Simulated incarnations increase on each host, so a
@@ -83,22 +90,33 @@ enum Before {
     Saved(Option<Arc<PersistentState>>),
 }
 
-/// The part of a disk that belongs to one shard, for reading.
+/// The part of an oracle that belongs to one shard, for reading.
 pub(crate) struct ShardDisk<'a> {
-    pub(crate) disk: &'a Disk,
+    pub(crate) oracle: &'a Oracle,
     pub(crate) shard: u16,
     pub(crate) shards: u16,
 }
 
 impl Disk {
-    /// Creates an empty disk, with a real store if there are settings for one.
+    /// Creates an empty disk, whose store is audited if there are settings for it.
     pub(crate) fn new(store: Option<&StoreSettings>) -> Self {
-        Self { store: store.map(|settings| Box::new(Store::new(settings))), ..Self::default() }
+        Self { store: Store::new(store), is_audited: store.is_some(), ..Self::default() }
     }
 
-    /// Drops the real store, and goes on with the oracle alone.
-    pub(crate) fn drop_store(&mut self) {
-        self.store = None;
+    /// Ends the audits of the store. Its answers to the core are still compared.
+    pub(crate) fn end_audits(&mut self) {
+        self.is_audited = false;
+    }
+
+    /// Opens the store for a new process.
+    pub(crate) fn open(&mut self) {
+        let opened = self.store.open();
+        self.note(opened);
+    }
+
+    /// Returns one shard's part of the oracle.
+    pub(crate) fn of_shard(&self, shard: u16, shards: u16) -> ShardDisk<'_> {
+        ShardDisk { oracle: &self.oracle, shard, shards }
     }
 
     /// Gives `work` the storage of one shard, whose reads seem to wait as long as `waits`.
@@ -109,39 +127,37 @@ impl Disk {
         waits: Duration,
         work: impl FnOnce(&mut Compared<'_>) -> T,
     ) -> T {
-        let store = self.store.take();
-        let reader = store.as_ref().map(|store| store.reader(waits));
+        let reader = self.store.reader(waits);
         let mut compared = Compared {
-            disk: self,
+            oracle: &mut self.oracle,
             shard,
             shards,
-            records: reader.as_ref().map(|reader| storage.over(reader)),
+            records: storage.over(&reader),
             mismatch: OnceCell::new(),
         };
         let result = work(&mut compared);
         let mismatch = compared.mismatch.into_inner();
         self.note(mismatch.map_or(Ok(()), Err));
-        self.store = store;
         result
     }
 
-    /// Returns what the real store has read and written, if there is one.
+    /// Returns what the store has read and written, if it is audited.
     pub(crate) fn activity(&self) -> Option<Activity> {
-        self.store.as_deref().map(Store::activity)
+        self.is_audited.then(|| self.store.activity())
     }
 
-    /// Reads the committed state of a record from the real store; `None` if that fails.
+    /// Reads the committed state of a record from the store; `None` if that fails.
     pub(crate) fn prefetch(&self, key: &RecordKey, waits: Duration) -> Option<Loaded> {
-        Loaded::read(&self.store.as_ref()?.reader(waits), key).ok()
+        Loaded::read(&self.store.reader(waits), key).ok()
     }
 
     /// Queues a writer's commit for the next round.
     pub(crate) fn queue(&mut self, commit: Commit) {
         // A round that has begun must not take in a commit that has come later.
-        if self.queued.back().is_some_and(|(step, _)| *step == self.step) {
-            self.step += 1;
+        if self.queued.back().is_some_and(|(step, _)| *step == self.oracle.step) {
+            self.oracle.step += 1;
         }
-        self.queued.push_back((self.step, commit));
+        self.queued.push_back((self.oracle.step, commit));
     }
 
     /// Whether writes or commits wait for an fsync.
@@ -151,18 +167,22 @@ impl Disk {
 
     /// Whether a shard has an unsynced write in the steps up to `step`.
     pub(crate) fn has_unsynced(&self, shard: u16, step: u64) -> bool {
-        self.tail.iter().take_while(|write| write.step <= step).any(|write| write.writer == shard)
+        self.oracle
+            .tail
+            .iter()
+            .take_while(|write| write.step <= step)
+            .any(|write| write.writer == shard)
     }
 
     /// Begins the next step, and returns its number. All writes until the next one belong to it.
     pub(crate) fn begin_step(&mut self) -> u64 {
-        self.step += 1;
-        self.step
+        self.oracle.step += 1;
+        self.oracle.step
     }
 
     /// The sequence number of the current state-machine step, with which new writes are tagged.
     pub(crate) fn step(&self) -> u64 {
-        self.step
+        self.oracle.step
     }
 
     /// Returns the store's last incarnation and commit count.
@@ -179,19 +199,19 @@ impl Disk {
 
     /// Whether there are unsynced writes.
     pub(crate) fn has_tail(&self) -> bool {
-        !self.tail.is_empty()
+        !self.oracle.tail.is_empty()
     }
 
-    /// Runs a round that makes all writes up to a step durable, and checks the real store.
+    /// Runs a round that makes all writes up to a step durable, and audits the store.
     pub(crate) fn sync(&mut self, step: u64, rng: &mut Rng) -> Marks {
         // A power loss costs a full scan, so a larger store gets fewer.
-        let loses_power = rng.below(self.records.len() as u64 / 2 + 1) == 0;
+        let loses_power = rng.below(self.oracle.records.len() as u64 / 2 + 1) == 0;
         let before = if loses_power { self.durable_contents() } else { None };
 
-        let writes = self.tail.partition_point(|write| write.step <= step);
+        let writes = self.oracle.tail.partition_point(|write| write.step <= step);
         let mut keys = Vec::new();
-        for write in self.tail.drain(..writes) {
-            if let (Before::Record(key, _), Some(_)) = (write.before, &self.store) {
+        for write in self.oracle.tail.drain(..writes) {
+            if let (Before::Record(key, _), true) = (write.before, self.is_audited) {
                 keys.push(key);
             }
         }
@@ -201,36 +221,32 @@ impl Disk {
         let commits = self.queued.partition_point(|(queued, _)| *queued <= step);
         let round = self.queued.drain(..commits).map(|(_, commit)| commit).collect();
         let marks = self.run_round(round);
-        if let Some(store) = &self.store {
-            let mut checked =
-                keys.iter().try_for_each(|key| store.check_record(key, self.durable(key)));
-            if let Some(before) = before
-                && let Some(after) = self.durable_contents()
-            {
-                checked = checked.and_then(|()| store.check_power_loss(&before, &after, rng));
-            }
-            self.note(checked);
+        let mut checked =
+            keys.iter().try_for_each(|key| self.store.check_record(key, self.durable(key)));
+        if let Some(before) = before
+            && let Some(after) = self.durable_contents()
+        {
+            checked = checked.and_then(|()| self.store.check_power_loss(&before, &after, rng));
         }
+        self.note(checked);
         marks
     }
 
     fn run_round(&mut self, round: Vec<Commit>) -> Marks {
         let mut marks = Marks::new();
-        if let Some(store) = &mut self.store {
-            let committed = store.commit(round, &mut marks);
-            self.note(committed);
-        } else {
-            let advance = |shard, step| marks.push((shard, step));
-            let Ok(()) = commit_round(round, 0, |_, _| Ok::<_, !>(()), advance);
-        }
+        let committed = self.store.commit(round, &mut marks);
+        self.note(committed);
         marks
     }
 
-    /// Returns what a restart must find in the real store, if there is one.
+    /// Returns what a restart must find in the store, if it is audited.
     fn durable_contents(&self) -> Option<Contents> {
-        let commits = self.store.as_ref()?.commits();
-        let mut records: BTreeMap<&RecordKey, &Stored> = self.records.iter().collect();
-        for write in self.tail.iter().rev() {
+        if !self.is_audited {
+            return None;
+        }
+        let commits = self.store.commits();
+        let mut records: BTreeMap<&RecordKey, &Stored> = self.oracle.records.iter().collect();
+        for write in self.oracle.tail.iter().rev() {
             if let Before::Record(key, before) = &write.before {
                 records.insert(key, before);
             }
@@ -250,14 +266,14 @@ impl Disk {
     /// Rolls back a suffix of each writer's unsynced steps. `keep` maps a writer's number of
     /// unsynced steps to the number that may survive. Returns the number of lost steps.
     ///
-    /// A real store commits the rest, and loses power in a round with that suffix.
+    /// The store commits the rest, and loses power in a round with that suffix.
     pub(crate) fn crash(&mut self, keep: impl FnMut(u64) -> u64, rng: &mut Rng) -> u64 {
         let (first_lost, lost_steps) = self.choose_lost(keep);
         let is_kept = |writer, step| first_lost.get(&writer).is_none_or(|first| step < *first);
-        while let Some(write) = self.tail.pop_back() {
+        while let Some(write) = self.oracle.tail.pop_back() {
             match write.before {
                 _ if is_kept(write.writer, write.step) => {}
-                Before::Record(key, before) => drop(self.set(key, before)),
+                Before::Record(key, before) => drop(self.oracle.set(key, before)),
                 Before::Saved(before) => self.saved = before,
             }
         }
@@ -268,19 +284,15 @@ impl Disk {
             if is_kept(commit.shard.0, step) { kept.push(commit) } else { lost.push(commit) }
         }
         self.run_round(kept);
-        if let Some(durable) = self.durable_contents()
-            && let Some(store) = &mut self.store
-        {
-            let checked = store.crash(lost, &durable, rng);
-            self.note(checked);
-        }
+        let checked = self.store.crash(lost, self.durable_contents().as_ref(), rng);
+        self.note(checked);
         lost_steps
     }
 
     /// Returns the first step that each writer loses in a crash, and the number of lost steps.
     fn choose_lost(&self, mut keep: impl FnMut(u64) -> u64) -> (BTreeMap<u16, u64>, u64) {
         let mut steps: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
-        for write in &self.tail {
+        for write in &self.oracle.tail {
             let of_writer = steps.entry(write.writer).or_default();
             if of_writer.last() != Some(&write.step) {
                 of_writer.push(write.step);
@@ -290,13 +302,11 @@ impl Disk {
         let mut first_lost = BTreeMap::new();
         for (writer, steps) in steps {
             let kept = keep(steps.len() as u64).min(steps.len() as u64);
-            let Some(mut first) = steps.get(kept as usize).copied() else { continue };
-            if self.store.is_some() {
-                // A real store keeps all steps of a commit, or none.
-                let mut earlier = self.queued.iter().filter(|(step, _)| *step < first);
-                let last_kept = earlier.rfind(|(_, commit)| commit.shard.0 == writer);
-                first = last_kept.map_or(0, |(step, _)| step + 1);
-            }
+            let Some(&first) = steps.get(kept as usize) else { continue };
+            // A store keeps all steps of a commit, or none.
+            let mut earlier = self.queued.iter().filter(|(step, _)| *step < first);
+            let last_kept = earlier.rfind(|(_, commit)| commit.shard.0 == writer);
+            let first = last_kept.map_or(0, |(step, _)| step + 1);
             lost += steps.iter().filter(|step| **step >= first).count() as u64;
             first_lost.insert(writer, first);
         }
@@ -310,7 +320,7 @@ impl Disk {
 
     /// Returns the durable membership state, ignoring unsynced writes.
     pub(crate) fn durable_saved(&self) -> Option<&PersistentState> {
-        let first = self.tail.iter().find_map(|write| match &write.before {
+        let first = self.oracle.tail.iter().find_map(|write| match &write.before {
             Before::Saved(before) => Some(before),
             Before::Record(..) => None,
         });
@@ -320,24 +330,22 @@ impl Disk {
     /// Writes the membership state in a step and a commit of its own, and returns that step.
     pub(crate) fn save(&mut self, saved: Arc<PersistentState>) -> u64 {
         let step = self.begin_step();
-        let value = self.store.as_ref().map(|_| encode_membership(&saved));
-        let write =
-            |value| commit::Write::new(Bytes::from_static(storage::MEMBERSHIP), Some(value));
-        let writes = Vec::from_iter(value.map(write));
+        let key = Bytes::from_static(storage::MEMBERSHIP);
+        let writes = vec![commit::Write::new(key, Some(encode_membership(&saved)))];
         self.queue(Commit { shard: ShardId(MEMBERSHIP), step, writes, dead_bytes: 0 });
 
         let before = Before::Saved(self.saved.replace(saved));
-        self.tail.push_back(Write { step, writer: MEMBERSHIP, before });
+        self.oracle.tail.push_back(Write { step, writer: MEMBERSHIP, before });
         step
     }
 
     pub(crate) fn records(&self) -> &BTreeMap<RecordKey, Stored> {
-        &self.records
+        &self.oracle.records
     }
 
     /// Returns the writes of the current step as (key, before, after), newest first.
     pub(crate) fn written(&self) -> impl Iterator<Item = (&RecordKey, &Stored, &Stored)> {
-        let now = self.tail.iter().rev().take_while(|write| write.step == self.step);
+        let now = self.oracle.tail.iter().rev().take_while(|write| write.step == self.oracle.step);
         now.filter_map(|write| match &write.before {
             Before::Record(key, before) => Some((key, before, self.record(key))),
             Before::Saved(_) => None,
@@ -346,32 +354,52 @@ impl Disk {
 
     /// Returns the latest version of a record, synced or not.
     pub(crate) fn record(&self, key: &RecordKey) -> &Stored {
-        self.records.get(key).unwrap_or(&Stored::Absent)
+        self.oracle.records.get(key).unwrap_or(&Stored::Absent)
     }
 
     /// Returns the durable version of a record, ignoring unsynced writes.
     pub(crate) fn durable(&self, key: &RecordKey) -> &Stored {
-        let first = self.tail.iter().find_map(|write| match &write.before {
+        let first = self.oracle.tail.iter().find_map(|write| match &write.before {
             Before::Record(written, before) if written == key => Some(before),
             Before::Record(..) | Before::Saved(_) => None,
         });
-        first.or_else(|| self.records.get(key)).unwrap_or(&Stored::Absent)
+        first.or_else(|| self.oracle.records.get(key)).unwrap_or(&Stored::Absent)
     }
 
     /// Whether the last write of a record is on disk.
     pub(crate) fn is_synced(&self, key: &RecordKey) -> bool {
-        !self.tail.iter().any(|write| matches!(&write.before, Before::Record(of, _) if of == key))
+        !self
+            .oracle
+            .tail
+            .iter()
+            .any(|write| matches!(&write.before, Before::Record(of, _) if of == key))
     }
 
     /// Corrupts a synced record, so that it reads as a checksum failure.
     pub(crate) fn corrupt(&mut self, key: &RecordKey, rng: &mut Rng) {
         // Another flip could undo the first.
-        if let Some(stored @ Stored::Found(_)) = self.records.get_mut(key) {
+        if let Some(stored @ Stored::Found(_)) = self.oracle.records.get_mut(key) {
             *stored = Stored::Corrupt;
-            self.store.iter().for_each(|store| store.corrupt(key, rng));
+            self.store.corrupt(key, rng);
         }
     }
 
+    /// Replaces a synced record behind the back of the node's process.
+    pub(crate) fn overwrite(&mut self, key: &RecordKey, stored: Stored) {
+        let record = match stored.clone() {
+            Stored::Found(record) => Some(record),
+            Stored::Corrupt => Some(Record::default()),
+            Stored::Absent => None,
+        };
+        self.store.overwrite(key, record.clone());
+        self.oracle.set(key.clone(), record.map_or(Stored::Absent, Stored::Found));
+        if stored == Stored::Corrupt {
+            self.corrupt(key, &mut Rng::new(0));
+        }
+    }
+}
+
+impl Oracle {
     /// Writes or removes a record in a shard's current step.
     pub(crate) fn write(&mut self, shard: u16, key: RecordKey, record: Option<Record>) {
         let before = self.set(key.clone(), record.map_or(Stored::Absent, Stored::Found));
@@ -380,7 +408,7 @@ impl Disk {
     }
 
     /// Replaces a record without an undo log entry, and returns the previous one.
-    pub(crate) fn set(&mut self, key: RecordKey, stored: Stored) -> Stored {
+    fn set(&mut self, key: RecordKey, stored: Stored) -> Stored {
         let before = match stored {
             Stored::Absent => self.records.remove(&key),
             Stored::Found(_) | Stored::Corrupt => self.records.insert(key, stored),
@@ -391,8 +419,8 @@ impl Disk {
 
 impl Storage for ShardDisk<'_> {
     fn read(&self, key: &RecordKey) -> Stored {
-        self.disk.reads.update(|reads| reads + 1);
-        self.disk.records.get(key).cloned().unwrap_or(Stored::Absent)
+        self.oracle.reads.update(|reads| reads + 1);
+        self.oracle.records.get(key).cloned().unwrap_or(Stored::Absent)
     }
 
     fn write(&mut self, key: RecordKey, _: Option<Record>) {
@@ -405,20 +433,21 @@ impl Storage for ShardDisk<'_> {
         until: Option<Partition>,
         limit: usize,
     ) -> Vec<(RecordKey, Stored)> {
-        let records = self.disk.records.range(from..);
+        let records = self.oracle.records.range(from..);
         let found: Vec<_> = records
             .take_while(|(key, _)| until.is_none_or(|until| key.partition < until))
             .filter(|(key, _)| shard_of(key.partition, self.shards) == self.shard)
             .take(limit)
             .map(|(key, stored)| (key.clone(), stored.clone()))
             .collect();
-        self.disk.reads.update(|reads| reads + 1 + found.len() as u64);
+        self.oracle.reads.update(|reads| reads + 1 + found.len() as u64);
         found
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_driver::Limits;
     use cartwheel_protocol::{bucket::BucketName, key::Key};
 
     use super::*;
@@ -430,7 +459,11 @@ mod tests {
 
     fn write(disk: &mut Disk, shard: u16, key: &RecordKey) {
         disk.begin_step();
-        disk.write(shard, key.clone(), Some(Record::default()));
+        let mut storage = ShardStorage::new(ShardId(shard), 2, &Limits::default());
+        let record = Some(Record::default());
+        disk.access([shard, 2], &mut storage, Duration::ZERO, |it| it.write(key.clone(), record));
+        storage.end_step();
+        disk.queue(storage.take_commit().expect("a step has ended"));
     }
 
     #[test]
@@ -457,7 +490,7 @@ mod tests {
         let mut disk = Disk::default();
         let keys = [key(0, "a"), key(1, "b"), key(2, "c")];
         keys.iter().for_each(|key| write(&mut disk, (key.partition.0 % 2) as u16, key));
-        let shard = ShardDisk { disk: &disk, shard: 0, shards: 2 };
+        let shard = disk.of_shard(0, 2);
         let from = RecordKey::start_of(Partition(0));
         let found = |until| shard.scan(&from, until, 9).into_iter().map(|(key, _)| key);
         assert!(found(None).eq([keys[0].clone(), keys[2].clone()]));

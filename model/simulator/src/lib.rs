@@ -34,9 +34,9 @@
 //! step that makes them. The simulation stops at the first [violation](Cluster::violation), and
 //! [`Cluster::unsettled`] lists the work that is still pending after the faults have ended.
 //!
-//! A disk holds typed records. With [`StoreSettings`], it is the *oracle* of a real store: every
-//! read and write also goes through the driver's cache, rows and chunks, and the answers must be
-//! equal. So must what recovery finds after a power loss at any point of a commit.
+//! A disk holds typed records. They are the *oracle* of its store: every read and write also goes
+//! through the driver's cache, rows and chunks, and the answers must be equal. With
+//! [`StoreSettings`], so must what recovery finds after a power loss at any point of a commit.
 //!
 //! # Debugging
 //!

@@ -69,12 +69,13 @@ pub struct DriverSettings {
     pub turn_delay_us: u64,
     /// The pause after each page that a shard has served, in microseconds.
     pub page_pause_us: u64,
-    /// The real store on each disk, if there is one.
+    /// The sizes of each disk's store, which is then audited after its commits and crashes. With
+    /// `None`, it has a node's sizes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreSettings>,
 }
 
-/// A real store, with sizes that small carts exceed.
+/// The sizes of a store, which small carts may exceed.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoreSettings {
@@ -132,7 +133,7 @@ impl DriverSettings {
 
     pub(crate) fn limits(&self) -> Limits {
         let Self { turn_inputs, turn_bytes, .. } = *self;
-        let limits = Limits { turn_inputs, turn_bytes, cache_bytes: 0, ..Limits::default() };
+        let limits = Limits { turn_inputs, turn_bytes, ..Limits::default() };
         let Some(store) = self.store else { return limits };
         Limits {
             cache_bytes: store.cache_bytes,

@@ -110,10 +110,10 @@ impl<'a> ShardIo<'a> {
     fn record_step(&mut self, input: &Input, effects: &[Effect]) {
         let cluster = &mut *self.cluster;
         let at = &cluster.hosts[self.run.host];
-        cluster.network.traffic.reads += at.disk.reads.get();
+        cluster.network.traffic.reads += at.disk.oracle.reads.get();
         cluster.ghost.transfers.writing_steps += u64::from(at.disk.written().next().is_some());
         if let Input::Timeout(Timer::Handoff | Timer::HandoffPage | Timer::Transfer(_)) = input {
-            cluster.ghost.transfers.handoff_reads += at.disk.reads.get();
+            cluster.ghost.transfers.handoff_reads += at.disk.oracle.reads.get();
         }
         if let Some(behaviour) = &mut cluster.behaviour {
             effects.iter().for_each(|effect| behaviour.effect(at.id(), effect));
@@ -198,7 +198,7 @@ impl Io for ShardIo<'_> {
         let disk = &mut self.cluster.hosts[host].disk;
         disk.begin_step();
         // The checks read the disk too.
-        disk.reads.set(0);
+        disk.oracle.reads.set(0);
         self.run_step(replica, storage, &input, effects);
         self.record_step(&input, effects);
 

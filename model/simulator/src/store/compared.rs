@@ -9,12 +9,12 @@ use cartwheel_protocol::{
     record::{Record, Storage, Stored},
 };
 
-use crate::disk::{Disk, ShardDisk};
+use crate::disk::{Oracle, ShardDisk};
 
 /// The length to which an entry is cut in a message.
 const MAX_ENTRY_CHARS: usize = 60;
 
-/// A difference between a real store and its oracle.
+/// A difference between a store and its oracle.
 #[derive(Clone, Debug)]
 pub(crate) struct Mismatch {
     /// The record that differs, if the difference is in one.
@@ -27,11 +27,10 @@ pub(crate) struct Mismatch {
 
 /// Sends every call to both storages, and gives the core the oracle's answers.
 pub(crate) struct Compared<'a> {
-    pub(crate) disk: &'a mut Disk,
+    pub(crate) oracle: &'a mut Oracle,
     pub(crate) shard: u16,
     pub(crate) shards: u16,
-    /// The driver's records, if the disk has a real store.
-    pub(crate) records: Option<Records<'a>>,
+    pub(crate) records: Records<'a>,
     /// The first difference.
     pub(crate) mismatch: OnceCell<Mismatch>,
 }
@@ -103,26 +102,22 @@ fn difference(read: &Record, written: &Record) -> String {
 
 impl Compared<'_> {
     fn oracle(&self) -> ShardDisk<'_> {
-        ShardDisk { disk: self.disk, shard: self.shard, shards: self.shards }
+        ShardDisk { oracle: self.oracle, shard: self.shard, shards: self.shards }
     }
 }
 
 impl Storage for Compared<'_> {
     fn read(&self, key: &RecordKey) -> Stored {
         let written = self.oracle().read(key);
-        if let Some(records) = &self.records
-            && let Err(mismatch) = compare(key, &records.read(key), &written)
-        {
+        if let Err(mismatch) = compare(key, &self.records.read(key), &written) {
             self.mismatch.get_or_init(|| mismatch);
         }
         written
     }
 
     fn write(&mut self, key: RecordKey, record: Option<Record>) {
-        if let Some(records) = &mut self.records {
-            records.write(key.clone(), record.clone());
-        }
-        self.disk.write(self.shard, key, record);
+        self.records.write(key.clone(), record.clone());
+        self.oracle.write(self.shard, key, record);
     }
 
     fn scan(
@@ -132,9 +127,7 @@ impl Storage for Compared<'_> {
         limit: usize,
     ) -> Vec<(RecordKey, Stored)> {
         let written = self.oracle().scan(from, until, limit);
-        if let Some(records) = &self.records
-            && let Err(mismatch) = compare_pages(&records.scan(from, until, limit), &written)
-        {
+        if let Err(mismatch) = compare_pages(&self.records.scan(from, until, limit), &written) {
             self.mismatch.get_or_init(|| mismatch.when("in a scan"));
         }
         written
@@ -142,9 +135,7 @@ impl Storage for Compared<'_> {
 
     fn digest(&self, key: &RecordKey, object: &Object) -> Digest {
         let digest = object.digest(&key.key);
-        if let Some(records) = &self.records {
-            assert_eq!(records.digest(key, object), digest, "the cached digest of {key} (R4)");
-        }
+        assert_eq!(self.records.digest(key, object), digest, "the cached digest of {key} (R4)");
         digest
     }
 }

@@ -1,6 +1,6 @@
-//! Real stores: the driver's rows, chunks and rounds over a simulated tree.
+//! Stores: the driver's rows, chunks and rounds over a simulated tree.
 //!
-//! The typed records of a [`Disk`](crate::disk::Disk) are the oracle. This module checks that what
+//! The typed records of a [`Disk`](crate::disk::Disk) are the oracle. An *audit* checks that what
 //! a restart would read equals the oracle's durable state: after each round, after a power loss in
 //! the middle of some rounds, and after each crash.
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use cartwheel_driver::{
     Limits,
     commit::{COMMITS, Commit, ShardId, commit_round, decode_count},
-    engine::{Batch, Format, Reader, StorageError, Tree, Values},
+    engine::{Batch, Entry, Format, Reader, StorageError, Tree, Values},
     storage::{
         MEMBERSHIP, RECORDS, ShardStorage, engine_key,
         rows::{BASES, HEAD_VERSION, base_key},
@@ -24,7 +24,7 @@ use cartwheel_properties::panics;
 use cartwheel_protocol::{
     id::NodeId,
     key::{Partition, RecordKey},
-    record::{Storage, Stored},
+    record::{Record, Storage, Stored},
 };
 
 pub(crate) use self::{
@@ -33,7 +33,7 @@ pub(crate) use self::{
 };
 use self::{
     compared::{compare, compare_pages},
-    tree::{SimulatedTree, TreeReader},
+    tree::SimulatedTree,
 };
 use crate::settings::StoreSettings;
 
@@ -41,11 +41,20 @@ use crate::settings::StoreSettings;
 pub(crate) type Marks = Vec<(ShardId, u64)>;
 
 /// The store on one disk.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Store {
     tree: SimulatedTree,
+    /// As in a node, these last from one opening of the store to the next.
+    values: Values,
     /// The number of rounds that had writes.
     commits: u64,
+}
+
+/// Reads the values of a store.
+pub(crate) struct StoreReader<'a> {
+    store: &'a Store,
+    /// The time that each read seems to wait for the disk.
+    waits: Duration,
 }
 
 /// What a restart must find in a store.
@@ -57,14 +66,26 @@ pub(crate) struct Contents {
 }
 
 impl Store {
-    pub(crate) fn new(settings: &StoreSettings) -> Self {
-        let format = Format {
+    /// Creates an empty store. Without settings, it has a default node's format.
+    pub(crate) fn new(settings: Option<&StoreSettings>) -> Self {
+        let format = settings.map_or(Format::FJALL, |settings| Format {
             threshold_bytes: 2 * settings.chunk_bytes,
             chunk_bytes: settings.chunk_bytes,
             batch_chunks: settings.batch_chunks,
             ..if settings.is_sled { Format::SLED } else { Format::FJALL }
-        };
-        Self { tree: SimulatedTree::new(format), commits: 0 }
+        });
+        Self::unopened(SimulatedTree::new(format), 0)
+    }
+
+    fn unopened(tree: SimulatedTree, commits: u64) -> Self {
+        Self { tree, values: Values::new(false), commits }
+    }
+
+    /// Opens the store as a starting node does, which forgets what the driver had in memory.
+    pub(crate) fn open(&mut self) -> Result<(), Mismatch> {
+        self.values = Values::new(false);
+        let failed = |error| Mismatch::new(format!("fails: {error}")).when("in its recovery");
+        Values::recover(&self.tree).map_err(failed)
     }
 
     /// Returns the number of rounds that had writes.
@@ -77,8 +98,8 @@ impl Store {
     }
 
     /// Returns a reader whose reads seem to wait for the disk as long as `waits`.
-    pub(crate) fn reader(&self, waits: Duration) -> TreeReader<'_> {
-        TreeReader { tree: &self.tree, waits }
+    pub(crate) fn reader(&self, waits: Duration) -> StoreReader<'_> {
+        StoreReader { store: self, waits }
     }
 
     /// Runs a round, and adds its marks to `marks`.
@@ -92,7 +113,7 @@ impl Store {
 
     /// Checks that a shard without a cache reads `key` as it was `written`.
     pub(crate) fn check_record(&self, key: &RecordKey, written: &Stored) -> Result<(), Mismatch> {
-        let read = restarted_shard().over(&self.tree.reader()).read(key);
+        let read = restarted_shard().over(&self.reader(Duration::ZERO)).read(key);
         compare(key, &read, written).map_err(|mismatch| mismatch.when("after a commit"))
     }
 
@@ -106,9 +127,9 @@ impl Store {
     ) -> Result<(), Mismatch> {
         let (synced, logged) = self.tree.logged();
         let kept = if rng.chance(0.5) { synced } else { rng.below(logged as u64 + 1) as usize };
-        let mut copy = self.clone();
+        let mut copy = Self::unopened(self.tree.clone(), self.commits);
         copy.tree.lose_power(kept);
-        copy.recover()?;
+        copy.open()?;
         let checked = copy.check(after);
         if kept >= synced {
             return checked.map_err(|mismatch| mismatch.when("if the power fails after a commit"));
@@ -118,11 +139,11 @@ impl Store {
     }
 
     /// Loses power in a round with the `lost` commits, and recovers. One read may fail meanwhile.
-    /// The store must then have the `durable` contents.
+    /// The store must then have the `durable` contents, if they are given.
     pub(crate) fn crash(
         &mut self,
         lost: Vec<Commit>,
-        durable: &Contents,
+        durable: Option<&Contents>,
         rng: &mut Rng,
     ) -> Result<(), Mismatch> {
         self.tree.is_failing = true;
@@ -134,13 +155,26 @@ impl Store {
 
         let (synced, logged) = self.tree.logged();
         self.tree.lose_power(rng.between(synced as u64, logged as u64) as usize);
-        let is_recovered = self.recover().is_ok();
+        let is_recovered = self.open().is_ok();
         self.tree.reads_left.set(None);
         if !is_recovered {
-            self.recover()?;
+            self.open()?;
         }
+        let Some(durable) = durable else { return Ok(()) };
         self.check(durable).map_err(|mismatch| mismatch.when("after a crash"))?;
         self.check_failed_reads(durable, rng).map_err(|it| it.when("after an I/O error"))
+    }
+
+    /// Stores or removes a record outside of any round.
+    pub(crate) fn overwrite(&self, key: &RecordKey, record: Option<Record>) {
+        let mut shard = restarted_shard();
+        shard.over(&self.reader(Duration::ZERO)).write(key.clone(), record);
+        shard.end_step();
+        let mut batch = Batch::new();
+        for write in shard.take_commit().expect("a step has ended").writes {
+            batch.write(write.key, write.value);
+        }
+        self.values.commit(&self.tree, &batch).expect("the tree has no fault");
     }
 
     /// Flips a bit in one of the rows of `key`, or removes its base.
@@ -149,7 +183,7 @@ impl Store {
         let mut batch = Batch::new();
         for at in [base_key(&main), main] {
             let is_base = at[0] == BASES;
-            let Ok(Some(row)) = self.tree.reader().read(&at) else { continue };
+            let Ok(Some(row)) = self.reader(Duration::ZERO).read(&at) else { continue };
             if is_base && rng.chance(0.5) {
                 continue;
             }
@@ -159,22 +193,17 @@ impl Store {
             batch.write(at, if is_removed { None } else { Some(flipped.into()) });
             break;
         }
-        Values::default().commit(&self.tree, &batch).expect("the tree has no fault");
+        self.values.commit(&self.tree, &batch).expect("the tree has no fault");
     }
 
     fn run_round(&self, round: Vec<Commit>, marks: &mut Marks) -> Result<(), StorageError> {
-        let commit = |batch, _| Values::default().commit(&self.tree, &batch);
+        let commit = |batch, _| self.values.commit(&self.tree, &batch);
         commit_round(round, self.commits, commit, |shard, step| marks.push((shard, step)))
-    }
-
-    fn recover(&self) -> Result<(), Mismatch> {
-        let failed = |error| Mismatch::new(format!("fails: {error}")).when("in its recovery");
-        Values::recover(&self.tree).map_err(failed)
     }
 
     /// Checks that the store has exactly these contents.
     fn check(&self, expected: &Contents) -> Result<(), Mismatch> {
-        let reader = self.tree.reader();
+        let reader = self.reader(Duration::ZERO);
         let first = RecordKey::start_of(Partition(0));
         let records = restarted_shard().over(&reader).scan(&first, None, usize::MAX);
         compare_pages(&records, &expected.records)?;
@@ -196,7 +225,7 @@ impl Store {
     /// Checks that every base has a head, and every chunk a value.
     fn check_leaks(&self) -> Result<(), Mismatch> {
         let unreadable = |why: String| Mismatch::new(format!("cannot read a row: {why}"));
-        let rows = self.tree.reader().scan(&[], None, usize::MAX);
+        let rows = self.reader(Duration::ZERO).scan(&[], None, usize::MAX);
         let Format { threshold_bytes, chunk_bytes, .. } = self.tree.format();
         let mut heads = 0;
         let mut bases = 0;
@@ -224,7 +253,7 @@ impl Store {
     /// Checks that a read or a scan which meets an I/O error stops the node or is right (rule R2).
     fn check_failed_reads(&self, expected: &Contents, rng: &mut Rng) -> Result<(), Mismatch> {
         let Some(record @ (key, _)) = rng.pick(&expected.records) else { return Ok(()) };
-        let reader = self.tree.reader();
+        let reader = self.reader(Duration::ZERO);
         let mut shard = restarted_shard();
         let records = shard.over(&reader);
         let mut checked = Ok(());
@@ -244,6 +273,40 @@ impl Store {
         }
         self.tree.reads_left.set(None);
         checked
+    }
+}
+
+impl Default for Store {
+    fn default() -> Self {
+        Self::new(None)
+    }
+}
+
+impl Clone for Store {
+    /// Opens a copy of the tree, since [`Values`] have locks and cannot be copied.
+    fn clone(&self) -> Self {
+        let mut copy = Self::unopened(self.tree.clone(), self.commits);
+        copy.open().expect("the tree has no fault");
+        copy
+    }
+}
+
+impl Reader for StoreReader<'_> {
+    fn read(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.store.values.read(&self.store.tree, key)
+    }
+
+    fn timed_read(&self, key: &[u8]) -> Result<(Option<Bytes>, Duration), StorageError> {
+        Ok((self.read(key)?, self.waits))
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        until: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
+        self.store.values.scan(&self.store.tree, from, until, limit)
     }
 }
 

@@ -5,11 +5,10 @@ use std::{
     collections::BTreeMap,
     fmt, io, iter,
     ops::Bound,
-    time::Duration,
 };
 
 use bytes::Bytes;
-use cartwheel_driver::engine::{Entry, Format, Reader, StorageError, Tree, Values, Writes};
+use cartwheel_driver::engine::{Format, StorageError, Tree, Writes};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The entries that a batch has replaced, in the order of its writes.
@@ -47,13 +46,6 @@ impl fmt::Display for Activity {
     }
 }
 
-/// Reads the values of a tree.
-pub(crate) struct TreeReader<'a> {
-    pub(super) tree: &'a SimulatedTree,
-    /// The time that each read seems to wait for the disk.
-    pub(super) waits: Duration,
-}
-
 impl SimulatedTree {
     pub(super) fn new(format: Format) -> Self {
         Self {
@@ -69,11 +61,6 @@ impl SimulatedTree {
 
     pub(super) fn activity(&self) -> Activity {
         self.activity.get()
-    }
-
-    /// Returns a reader that never seems slow.
-    pub(super) fn reader(&self) -> TreeReader<'_> {
-        TreeReader { tree: self, waits: Duration::ZERO }
     }
 
     /// Returns the number of entries.
@@ -168,24 +155,5 @@ impl Tree for SimulatedTree {
         self.apply(writes)?;
         self.synced.set(self.log.borrow().len());
         Ok(())
-    }
-}
-
-impl Reader for TreeReader<'_> {
-    fn read(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        Values::default().read(self.tree, key)
-    }
-
-    fn timed_read(&self, key: &[u8]) -> Result<(Option<Bytes>, Duration), StorageError> {
-        Ok((self.read(key)?, self.waits))
-    }
-
-    fn scan(
-        &self,
-        from: &[u8],
-        until: Option<&[u8]>,
-        limit: usize,
-    ) -> Result<Vec<Entry>, StorageError> {
-        Values::default().scan(self.tree, from, until, limit)
     }
 }

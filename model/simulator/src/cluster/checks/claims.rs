@@ -17,7 +17,6 @@ use cartwheel_protocol::{
 };
 
 use super::{Checks, ghost::ShardGhost, object_of, replies::Write};
-use crate::disk::ShardDisk;
 
 /// One in this many writing steps also checks the record's digest and its backup pages.
 const AUDIT_ONE_IN: u64 = 64;
@@ -50,8 +49,8 @@ impl Checks<'_> {
         let mut written: Vec<(RecordKey, Stored)> = written.collect();
         written.reverse();
         let is_audit_due = at.disk.step().is_multiple_of(AUDIT_ONE_IN);
-        let storage = &ShardDisk { disk: &at.disk, shard, shards };
-        let durable = &|key: &RecordKey| storage.disk.durable(key).clone();
+        let storage = &at.disk.of_shard(shard, shards);
+        let durable = &|key: &RecordKey| at.disk.durable(key).clone();
         let step = Step {
             node,
             view,
@@ -68,7 +67,7 @@ impl Checks<'_> {
         if let Some((key, _)) = written.first().filter(|_| is_audit_due) {
             let read = |query: &CopyQuery| replica.copies(storage, query).expect("it has a view");
             checked = checked.and_then(|()| check_backup(node, view, storage, key.partition, read));
-            if let Stored::Found(Record { object, .. }) = storage.disk.record(key) {
+            if let Stored::Found(Record { object, .. }) = at.disk.record(key) {
                 checked = checked.and_then(|()| check_digest(&key.key, object, Object::digest));
             }
         }
@@ -231,7 +230,7 @@ mod tests {
         let mut cluster = Cluster::new(settings).expect("the layout forms");
         assert_eq!(cluster.checks().check_drained(0), Ok(()));
         let key = RecordKey::start_of(Partition(1));
-        cluster.hosts[0].disk.set(key, Stored::Found(Record::default()));
+        cluster.hosts[0].disk.overwrite(&key, Stored::Found(Record::default()));
         let violation =
             cluster.checks().check_drained(0).expect_err("the second shard stores a record");
         assert_eq!(violation.property, Property::DrainedNodesAreEmpty);

@@ -12,7 +12,7 @@ use crate::store::{Mismatch, is_head};
 const SEARCH_ONE_IN: u64 = 16;
 
 impl Checks<'_> {
-    /// Reports the first difference between a host's real store and its oracle.
+    /// Reports the first difference between a host's store and its oracle.
     pub(crate) fn check_store(&mut self, host: usize) {
         let at = &self.hosts[host];
         let Some(Mismatch { key, why, occasion }) = at.disk.mismatch.clone() else { return };

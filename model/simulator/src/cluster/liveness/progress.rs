@@ -165,7 +165,7 @@ impl Cluster {
             self.set_link(from, to, Link::default());
         }
         for host in 0..self.hosts.len() {
-            self.hosts[host].disk.drop_store();
+            self.hosts[host].disk.end_audits();
             self.pause(host, false);
             self.set_space(host, FreeSpace::Ample);
             if self.hosts[host].is_hung {
@@ -301,7 +301,9 @@ mod tests {
         // Anti-entropy cannot see this record until a restart rebuilds the trees.
         let key = cluster.newest_view().expect("the nodes run").place(key);
         let object = Object::from_parts(VersionVector::default(), Vec::new(), vec![AddId(1)]);
-        cluster.hosts[0].disk.set(key, Stored::Found(Record { object, ..Record::default() }));
+        cluster.hosts[0]
+            .disk
+            .overwrite(&key, Stored::Found(Record { object, ..Record::default() }));
         let violation = cluster.clone().survive_outage(Some(2)).expect_err("n2 lacks the record");
         assert_eq!(violation.property, Property::AntiEntropyConverges, "{violation}");
         cluster.restart(0);

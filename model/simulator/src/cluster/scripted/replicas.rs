@@ -172,7 +172,7 @@ impl Replicas {
 
     /// Overwrites a record on a node's disk without notifying its process.
     pub fn overwrite(&mut self, id: NodeId, key: &RecordKey, stored: Stored) {
-        self.host_mut(id).disk.set(key.clone(), stored);
+        self.host_mut(id).disk.overwrite(key, stored);
     }
 
     /// Makes a node drop all inputs, or resumes it with its state intact.
