@@ -46,6 +46,9 @@ impl Scenario {
                 max_waiting_inputs: pick(&[8, 1_000, 1_000], rng),
             });
         }
+        if may_delay && rng.chance(0.1) {
+            driver.waiting_bytes = Some(pick(&[4 << 10, 32 << 10], rng));
+        }
         self.cluster.driver = Some(driver);
     }
 }

@@ -172,6 +172,7 @@ impl Shrinking {
             |scenario| scenario.cluster.driver = None,
             |scenario| scenario.cluster.driver.iter_mut().for_each(|of| of.turn_delay_us = 0),
             |scenario| scenario.cluster.driver.iter_mut().for_each(|of| of.page_pause_us = 0),
+            |scenario| scenario.cluster.driver.iter_mut().for_each(|of| of.waiting_bytes = None),
             |scenario| scenario.cluster.encodes_messages = false,
             |scenario| scenario.cluster.shards_vary = false,
             |scenario| scenario.cluster.shards = 1,

@@ -71,6 +71,8 @@ pub(crate) struct Host {
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
     pub(crate) run: Run,
+    /// The time of the start, in microseconds.
+    pub(crate) started_us: u64,
     pub(crate) membership: Membership,
     pub(crate) clock: ClusterClock,
     pub(crate) member_timers: BTreeMap<MemberTimer, u64>,
@@ -123,6 +125,14 @@ impl Shard {
             prefetches: 0,
             usage: Usage::default(),
             view: None,
+        }
+    }
+
+    /// Reports an fsync. As in a node, an event that is still in the inbox brings the newest step.
+    pub(crate) fn note_durable(&mut self, step: u64) {
+        match self.inbox.iter_mut().find(|event| matches!(event, driver::Event::Durable(_))) {
+            Some(waiting) => *waiting = driver::Event::Durable(step),
+            None => self.inbox.push_back(driver::Event::Durable(step)),
         }
     }
 

@@ -12,6 +12,12 @@ use serde::{Deserialize, Serialize};
 
 /// The default wall-clock time at which a simulation begins, in microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_767_225_600_000_000;
+/// The memory for inputs that gives one shard the default [`Limits::max_read_bytes`].
+pub(crate) const WAITING_BYTES: usize = 64 << 20;
+/// The pause after a page at which a node's throttle doubles the pauses of background work.
+const HALF_SPEED_PAUSE_US: u64 = 2_000;
+/// The most that the throttle adds to such a pause.
+const MAX_EXTRA_PAUSE_MS: u64 = 1_000;
 
 /// An inclusive range.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -67,8 +73,12 @@ pub struct DriverSettings {
     /// The time for which requests, messages and completed fsyncs gather in an inbox before a turn,
     /// in microseconds.
     pub turn_delay_us: u64,
-    /// The pause after each page that a shard has served, in microseconds.
+    /// The pause after each page that a shard has served, in microseconds. The pauses of its own
+    /// background work grow with it, as under a node's throttle.
     pub page_pause_us: u64,
+    /// The memory for the waiting and running inputs of a node's shards, if it is scarce.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_bytes: Option<usize>,
     /// The sizes of each disk's store, which is then audited after its commits and crashes. With
     /// `None`, it has a node's sizes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,7 +95,8 @@ pub struct StoreSettings {
     pub min_cached_records: u64,
     /// See [`Limits::min_split_bytes`].
     pub min_split_bytes: usize,
-    /// The time before which no cart may have two rows, as before an upgrade, in microseconds.
+    /// Unless this is zero, the cluster begins with the base wire version, in which no cart has two
+    /// rows, and is upgraded from this time on, in microseconds.
     pub heads_from_us: u64,
     /// Whether entries have sled's tags instead of fjall's.
     pub is_sled: bool,
@@ -117,7 +128,14 @@ impl fmt::Display for StoreSettings {
 impl Default for DriverSettings {
     fn default() -> Self {
         let turn_inputs = Limits::default().turn_inputs;
-        Self { turn_inputs, turn_bytes: 0, turn_delay_us: 0, page_pause_us: 0, store: None }
+        Self {
+            turn_inputs,
+            turn_bytes: 0,
+            turn_delay_us: 0,
+            page_pause_us: 0,
+            waiting_bytes: None,
+            store: None,
+        }
     }
 }
 
@@ -125,15 +143,33 @@ impl DriverSettings {
     /// Whether inputs may wait in a shard, or be shed there, although no fault is active.
     pub fn has_delays(&self) -> bool {
         self.turn_delay_us + self.page_pause_us + self.prefetch_us() > 0
+            || self.waiting_bytes.is_some()
     }
 
     pub(crate) fn prefetch_us(&self) -> u64 {
         self.store.map_or(0, |store| store.prefetch_us)
     }
 
-    pub(crate) fn limits(&self) -> Limits {
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes.unwrap_or(WAITING_BYTES)
+    }
+
+    /// Returns the pause that background work takes instead of one of `after_ms`.
+    pub(crate) fn throttle_ms(&self, after_ms: u32) -> u32 {
+        let extra_ms = u64::from(after_ms).saturating_mul(self.page_pause_us) / HALF_SPEED_PAUSE_US;
+        after_ms.saturating_add(extra_ms.min(MAX_EXTRA_PAUSE_MS) as u32)
+    }
+
+    /// Returns the time of the first upgrade, if the cluster begins with the base version.
+    pub(crate) fn upgrade_at_us(&self) -> Option<u64> {
+        self.store.map(|store| store.heads_from_us).filter(|at_us| *at_us > 0)
+    }
+
+    /// Returns the limits of one of a node's `shards` shards.
+    pub(crate) fn limits(&self, shards: u16) -> Limits {
+        let max_read_bytes = self.waiting_bytes() / 4 / usize::from(shards);
         let Self { turn_inputs, turn_bytes, .. } = *self;
-        let limits = Limits { turn_inputs, turn_bytes, ..Limits::default() };
+        let limits = Limits { turn_inputs, turn_bytes, max_read_bytes, ..Limits::default() };
         let Some(store) = self.store else { return limits };
         Limits {
             cache_bytes: store.cache_bytes,

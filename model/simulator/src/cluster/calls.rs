@@ -28,7 +28,7 @@ impl Cluster {
         let run = process.run;
         self.maybe_inject_after_request(run);
         self.checks().check_request(number, &request);
-        let call = Call { request, client: number, arrived: self.now() };
+        let call = Call { request, client: number, arrived: self.uptime(to) };
         self.enqueue(to, shard, ShardEvent::Request(call));
     }
 

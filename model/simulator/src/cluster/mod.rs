@@ -54,6 +54,7 @@ use cartwheel_protocol::{
     ring::{Layout, LayoutError, Member},
     shard_of,
     view::View,
+    wire_version::BASE_VERSION,
 };
 
 pub use self::barriers::BarrierCall;
@@ -271,7 +272,11 @@ impl Cluster {
             Layout::form(members.clone(), partitions, settings.buckets.clone())?
         };
 
-        let view = Arc::new(View::new(Arc::new(layout)));
+        let mut view = View::new(Arc::new(layout));
+        if settings.driver.upgrade_at_us().is_some() {
+            view = view.with_wire_version(BASE_VERSION);
+        }
+        let view = Arc::new(view);
         let mut cluster = Self::without_hosts(settings);
         cluster.seeds = (0..members.len().min(3)).collect();
         for (host, member) in members.into_iter().enumerate() {
@@ -341,6 +346,12 @@ impl Cluster {
 
     fn now(&self) -> Duration {
         Duration::from_micros(self.now_us)
+    }
+
+    /// Returns the time on the clock of a host's shards, which begins with their process.
+    fn uptime(&self, host: usize) -> Duration {
+        let started_us = self.hosts[host].process.as_ref().map_or(0, |process| process.started_us);
+        Duration::from_micros(self.now_us - started_us)
     }
 
     /// Returns a running hash of all events, for checking that two runs are identical.
@@ -502,6 +513,7 @@ impl Cluster {
                     self.step_member(of.host, MemberInput::Timeout(timer));
                     if timer == MemberTimer::Gossip {
                         self.maybe_issue_commands(of.host);
+                        self.maybe_leave_base_version(of.host);
                         self.maybe_disturb(of.host);
                         self.maybe_send_bursts(of.host);
                         self.maybe_write_cold_values(of.host);
@@ -576,7 +588,11 @@ impl Cluster {
                     *self.counts.of_path(path) += 1;
                 }
                 let messages = vec![*message];
-                self.enqueue(to, shard, ShardEvent::Messages { from, messages, at: self.now() });
+                self.enqueue(
+                    to,
+                    shard,
+                    ShardEvent::Messages { from, messages, at: self.uptime(to) },
+                );
             }
             Envelope::Member(stamped) => {
                 let Stamped { stamp, message } = *stamped;

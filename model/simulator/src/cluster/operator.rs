@@ -101,7 +101,7 @@ impl Cluster {
         }
         process.reaping = Some(run);
         self.ghost.min_age_ms = Some(run.min_age_ms.min(self.ghost.min_age_ms.unwrap_or(u64::MAX)));
-        self.follow_ups.push_back(FollowUp::Shard(host, 0, self.event_for(Input::Reap(run))));
+        self.follow_ups.push_back(FollowUp::Shard(host, 0, self.event_for(host, Input::Reap(run))));
         self.settle();
         true
     }

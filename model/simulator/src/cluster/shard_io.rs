@@ -11,13 +11,13 @@ use cartwheel_properties::panics;
 use cartwheel_protocol::{
     Effect, Input, Message, Priority, Replica, Report, Timer, id::NodeId, key::RecordKey,
     membership::ClusterTime, queue::Call, record::Stored, request::Response,
-    wire_version::BASE_VERSION,
 };
 
 use super::{Cluster, Observed, adversary::RELEASE_AT_VIEW, checks::ShardGhost, scripted::Signal};
 use crate::{
     event::{Envelope, Event, Run},
     host::{Process, Shard},
+    settings::WAITING_BYTES,
 };
 
 /// The cluster, as one of its shards sees it.
@@ -57,13 +57,21 @@ impl<'a> ShardIo<'a> {
         self.cluster.ghost.shard_mut(self.run.host, self.shard)
     }
 
-    /// Shows an input to the checks and traces. Returns the size of a request's record.
-    fn begin_step(&mut self, input: &Input) -> usize {
+    /// Returns the memory that one part of the usage of the node's shards leaves; `None` if it is
+    /// too large. Scarce memory is a fault, so it pauses with the adversary.
+    fn room_beside(&self, part: fn(&Usage) -> usize) -> Option<usize> {
+        let Cluster { settings, adversary, .. } = &*self.cluster;
+        let limit =
+            if adversary.is_paused { WAITING_BYTES } else { settings.driver.waiting_bytes() };
+        limit.checked_sub(self.process().shards.iter().map(|shard| part(&shard.usage)).sum())
+    }
+
+    /// Shows an input to the checks and traces.
+    fn begin_step(&mut self, input: &Input) {
         let Self { run: Run { host, .. }, shard, .. } = *self;
         self.step = Step::default();
-        let mut record_bytes = 0;
         if let Input::Request { number, request } = input {
-            record_bytes = self.cluster.checks().note_start(host, shard, *number, request);
+            self.cluster.checks().note_start(host, shard, *number, request);
         } else if let Input::Message { from, message } = input {
             self.ghost_mut().held_messages -= usize::from(!is_page_request(message));
             let stale = &mut self.ghost_mut().stale;
@@ -85,17 +93,16 @@ impl<'a> ShardIo<'a> {
             self.step.has_other_layouts = Some(cluster.checks().note_view(host, shard, view));
             self.shard_mut().view = Some(view.clone());
         }
-        record_bytes
     }
 
-    /// Runs the core on the host's disk.
+    /// Runs the core on the host's disk, and returns the size of the last record that it has read.
     fn run_step(
         &mut self,
         replica: &mut Replica,
         storage: &mut ShardStorage,
         input: &Input,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> usize {
         let shards = self.process().shards.len() as u16;
         let waits = self.cluster.read_time(self.run.host);
         let disk = &mut self.cluster.hosts[self.run.host].disk;
@@ -103,7 +110,8 @@ impl<'a> ShardIo<'a> {
             panics::step(replica.id(), Some(input), || {
                 replica.step(storage, input.clone(), effects)
             });
-        });
+            storage.records.read_bytes()
+        })
     }
 
     /// Counts the last step's reads and writes, and shows it to the recording and the observer.
@@ -132,16 +140,6 @@ impl<'a> ShardIo<'a> {
             at.disk.written().for_each(|(_, before, _)| observe(Observed::Stored(before)));
         }
     }
-
-    /// Holds the store at the oldest wire version for as long as its settings say.
-    fn maybe_forbid_heads(&mut self, storage: &mut ShardStorage) {
-        let from_us = self.cluster.settings.driver.store.map_or(0, |store| store.heads_from_us);
-        if self.cluster.now_us < from_us {
-            storage.set_wire_version(BASE_VERSION);
-        } else if let Some(view) = self.shard_mut().view.as_ref().filter(|_| from_us > 0) {
-            storage.set_wire_version(view.wire_version());
-        }
-    }
 }
 
 fn is_page_request(message: &Message) -> bool {
@@ -152,7 +150,7 @@ impl Io for ShardIo<'_> {
     type Client = u64;
 
     fn now(&self) -> Duration {
-        self.cluster.now()
+        self.cluster.uptime(self.run.host)
     }
 
     fn cluster_time(&mut self) -> ClusterTime {
@@ -189,17 +187,15 @@ impl Io for ShardIo<'_> {
         if let Input::Time(time) = input {
             self.ghost_mut().time = time;
             self.cluster.observer.inspect(|observe| observe(Observed::Input(&input)));
-            self.run_step(replica, storage, &input, effects);
-            return 0;
+            return self.run_step(replica, storage, &input, effects);
         }
 
-        let record_bytes = self.begin_step(&input);
-        self.maybe_forbid_heads(storage);
+        self.begin_step(&input);
         let disk = &mut self.cluster.hosts[host].disk;
         disk.begin_step();
         // The checks read the disk too.
         disk.oracle.reads.set(0);
-        self.run_step(replica, storage, &input, effects);
+        let record_bytes = self.run_step(replica, storage, &input, effects);
         self.record_step(&input, effects);
 
         // Claims are checked against the storage as the step left it, before any effect runs.
@@ -222,6 +218,7 @@ impl Io for ShardIo<'_> {
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
+        self.ghost_mut().has_unflushed = true;
         if message.claims_fitness() {
             self.cluster.check(|checks| checks.check_fit(self.run, message.view()));
         }
@@ -229,6 +226,7 @@ impl Io for ShardIo<'_> {
     }
 
     fn reply(&mut self, call: Call<u64>, response: Response) {
+        self.ghost_mut().has_unflushed = true;
         self.cluster.answer(self.run.host, &call, response);
     }
 
@@ -237,8 +235,9 @@ impl Io for ShardIo<'_> {
     }
 
     fn flush(&mut self, commit: Option<Commit>) {
+        self.ghost_mut().has_unflushed = false;
         if let Some(commit) = commit {
-            self.cluster.checks().check_encodings(self.run.host, &commit);
+            self.cluster.checks().check_encodings(self.run.host, self.shard, &commit);
             self.cluster.hosts[self.run.host].disk.queue(commit);
         }
         self.cluster.maybe_sync(self.run.host);
@@ -277,10 +276,79 @@ impl Io for ShardIo<'_> {
     }
 
     fn has_room(&self) -> bool {
-        !self.cluster.is_out_of_memory(self.run.host)
+        let room = self.room_beside(|usage| usage.in_flight + usage.requests + usage.messages);
+        room.is_some() && !self.cluster.is_out_of_memory(self.run.host)
+    }
+
+    fn free_bytes(&self) -> usize {
+        self.room_beside(|usage| usage.in_flight).unwrap_or(0)
+    }
+
+    fn throttle_ms(&mut self, after_ms: u32) -> u32 {
+        self.cluster.settings.driver.throttle_ms(after_ms)
     }
 
     fn page_pause(&mut self) -> Duration {
         Duration::from_micros(self.cluster.settings.driver.page_pause_us)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_properties::Property;
+    use cartwheel_protocol::request::Refusal;
+
+    use super::*;
+    use crate::{
+        RequestOutcome, Settings,
+        scripted::requests::{add_milk, key, put, sloppy},
+    };
+
+    fn started(settings: Settings) -> Cluster {
+        let mut cluster = Cluster::new(settings).expect("the layout forms");
+        cluster.run_until(1_000_000);
+        cluster
+    }
+
+    fn process(cluster: &Cluster) -> &Process {
+        cluster.hosts[0].process.as_ref().expect("it runs")
+    }
+
+    #[test]
+    fn writes_reach_the_drivers_storage_without_store_settings_and_in_a_clone() {
+        let cluster = started(Settings::new(1, 3));
+        for mut cluster in [cluster.clone(), cluster] {
+            cluster.request(0, sloppy(key("default", "k"), put(1, [1])));
+            cluster.run_without_clients(2_000_000);
+            assert_eq!(cluster.violation(), None);
+            let driver = process(&cluster).shards[0].driver.as_ref().expect("no turn is running");
+            assert_eq!(driver.storage().clock_entries(), 1);
+        }
+    }
+
+    #[test]
+    fn a_reply_after_the_last_flush_of_a_turn_is_detected() {
+        let mut cluster = started(Settings::new(1, 3));
+        let run = process(&cluster).run;
+        let request = sloppy(key("carts", "c"), add_milk(1));
+        let call = Call { request, client: 1, arrived: Duration::ZERO };
+        ShardIo::new(&mut cluster, run, 0).reply(call, Response::Refused(Refusal::Overloaded));
+        cluster.checks().check_turn(0, 0, Some(0));
+        assert_eq!(cluster.violation().map(|it| it.property), Some(Property::InputsComeWhenDue));
+    }
+
+    #[test]
+    fn a_running_request_uses_up_scarce_memory() {
+        let mut settings = Settings::new(1, 3);
+        settings.driver.waiting_bytes = Some(1_000);
+        settings.core.large_object_bytes = 1_000;
+        settings.disk.sync_us = crate::Span::new(5_000, 5_000);
+        let mut cluster = started(settings);
+        for id in 1..=2 {
+            cluster.request(0, sloppy(key("default", [id]), put(id.into(), vec![0; 2_000])));
+        }
+        cluster.run_until(2_000_000);
+        let refused = RequestOutcome::Response(Response::Refused(Refusal::Overloaded));
+        assert_eq!(cluster.take_outcomes()[0].1, refused);
     }
 }

@@ -11,7 +11,7 @@ use cartwheel_protocol::{Input, key::RecordKey};
 use super::{Cluster, FollowUp, Purpose, shard_io::ShardIo};
 use crate::{
     event::{Event, Run},
-    host::Shard,
+    host::{Process, Shard},
 };
 
 /// The length of the periods in which a disk's reads are either all slow or all fast.
@@ -69,15 +69,15 @@ impl Cluster {
     /// Gives an input to every shard of a node.
     pub(super) fn notify_shards(&mut self, host: usize, input: &Input) {
         let shards = self.hosts[host].process.as_ref().map_or(0, |process| process.shards.len());
-        let event = self.event_for(input.clone());
+        let event = self.event_for(host, input.clone());
         let events = (0..shards as u16).map(|shard| FollowUp::Shard(host, shard, event.clone()));
         self.follow_ups.extend(events);
     }
 
     /// Returns the event by which a node gives an input to a shard.
-    pub(super) fn event_for(&self, input: Input) -> ShardEvent<u64> {
+    pub(super) fn event_for(&self, host: usize, input: Input) -> ShardEvent<u64> {
         if let Input::Message { from, message } = input {
-            ShardEvent::Messages { from, messages: vec![message], at: self.now() }
+            ShardEvent::Messages { from, messages: vec![message], at: self.uptime(host) }
         } else if let Input::View(view) = input {
             ShardEvent::View(view)
         } else {
@@ -89,7 +89,7 @@ impl Cluster {
     pub(super) fn run_turn(&mut self, host: usize, shard: u16) {
         let now_us = self.now_us;
         let Some(process) = &mut self.hosts[host].process else { return };
-        let run = process.run;
+        let Process { run, started_us, .. } = *process;
         let at = &mut process.shards[usize::from(shard)];
         at.next_turn_us.take_if(|next_us| *next_us <= now_us);
 
@@ -98,7 +98,8 @@ impl Cluster {
         let shared_before = driver.shared_additions();
         driver.turn(&mut ShardIo::new(self, run, shard));
         self.counts.shared_additions += driver.shared_additions() - shared_before;
-        let due_us = driver.next_due(self.now()).map(|due| due.as_nanos().div_ceil(1_000) as u64);
+        let due = driver.next_due(self.uptime(host));
+        let due_us = due.map(|due| started_us + due.as_nanos().div_ceil(1_000) as u64);
 
         let at = self.shard_mut(host, shard).expect("a process outlives its turn");
         at.driver = Some(driver);

@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     id::NodeId,
     membership::{MemberInput, StagedChange},
     ring::Command,
-    wire_version::Formats,
+    wire_version::{BASE_VERSION, Formats},
 };
 
 use super::{Cluster, Purpose};
@@ -29,6 +29,9 @@ const STAYS_DOWN: f64 = 0.75;
 /// proposer's backoff ends first.
 const UPGRADE_WHILE_DOWN: f64 = 0.1;
 
+/// The id of the change that ends the base version. No operator or adversary uses it.
+const FIRST_UPGRADE: u128 = 1 << 99;
+
 /// The versions that an upgraded node supports.
 const NEXT: Formats = Formats { newest: Formats::SUPPORTED.newest + 1, ..Formats::SUPPORTED };
 
@@ -42,6 +45,21 @@ impl Cluster {
     /// Returns the command that raises the cluster to the newest version of this run.
     pub(super) fn upgrade_command(&self) -> Command {
         Command::Upgrade(if self.settings.upgrades() { NEXT } else { Formats::SUPPORTED }.newest)
+    }
+
+    /// Stages the upgrade of a cluster that has begun with the base version, once that is due. In a
+    /// rolling upgrade, the adversary chooses the time instead.
+    pub(super) fn maybe_leave_base_version(&mut self, host: usize) {
+        let is_due = self.settings.driver.upgrade_at_us().is_some_and(|at_us| at_us <= self.now_us);
+        if is_due
+            && !self.settings.upgrades()
+            && !self.adversary.is_paused
+            && self.newest_view().is_some_and(|view| view.wire_version() == BASE_VERSION)
+            && !self.knows_change(FIRST_UPGRADE)
+        {
+            // If this node refuses, the next one is asked.
+            let _refusal = self.stage(host, FIRST_UPGRADE, self.upgrade_command());
+        }
     }
 
     /// Takes a random step of the upgrade, as an operator who works through the node on `host`.
@@ -159,7 +177,7 @@ pub(super) fn is_new(change: &StagedChange) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Adversary, Settings};
+    use crate::{Adversary, Settings, StoreSettings};
 
     /// Returns three upgraded nodes, of which the first has staged the new command.
     fn upgrading() -> Cluster {
@@ -177,6 +195,31 @@ mod tests {
         cluster.run_until(cluster.now_us + 10_000_000);
         assert_eq!(cluster.violation(), None);
         [0, 1, 2].map(|host| cluster.hosts[host].uses_next_version())
+    }
+
+    #[test]
+    fn a_cluster_with_the_base_version_is_upgraded_when_that_is_due() {
+        let mut settings = Settings::new(1, 3);
+        settings.driver.store = Some(StoreSettings {
+            cache_bytes: 0,
+            min_cached_records: 1,
+            min_split_bytes: 1,
+            heads_from_us: 2_000_000,
+            is_sled: false,
+            chunk_bytes: 64,
+            batch_chunks: 2,
+            prefetch_us: 0,
+            max_reads: 1,
+            max_waiting_inputs: 1,
+        });
+        let mut cluster = Cluster::new(settings).expect("the layout forms");
+        for (until_us, version) in
+            [(1_999_999, BASE_VERSION), (20_000_000, Formats::SUPPORTED.newest)]
+        {
+            cluster.run_until(until_us);
+            assert_eq!(cluster.violation(), None);
+            assert_eq!(cluster.newest_view().map(|view| view.wire_version()), Some(version));
+        }
     }
 
     #[test]

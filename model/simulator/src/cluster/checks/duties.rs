@@ -1,7 +1,7 @@
 //! The driver's duties (rule R4): it stores what it is given, loses no input, and reports timers
 //! and fsyncs when they are due.
 
-use cartwheel_driver::commit::Commit;
+use cartwheel_driver::{commit::Commit, storage::rows::HEAD_VERSION};
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{Effect, Input};
 
@@ -30,8 +30,10 @@ impl Checks<'_> {
     }
 
     /// Checks that a commit has no head while the wire version forbids that (rule U1).
-    pub(crate) fn check_encodings(&mut self, host: usize, commit: &Commit) {
-        if self.settings.driver.store.is_none_or(|store| self.now_us >= store.heads_from_us) {
+    pub(crate) fn check_encodings(&mut self, host: usize, shard: u16, commit: &Commit) {
+        let Some(process) = &self.hosts[host].process else { return };
+        let view = process.shards[usize::from(shard)].view.as_ref();
+        if view.is_some_and(|view| view.wire_version() >= HEAD_VERSION) {
             return;
         }
         let mut rows = commit.writes.iter().filter_map(|it| Some((&it.key, it.value.as_ref()?)));
@@ -50,8 +52,10 @@ impl Checks<'_> {
         for effect in effects {
             match effect {
                 Effect::Sync(token) => shard.syncs.push_back((at.disk.step(), token.clone())),
-                Effect::SetTimer { timer, after_ms, .. } => {
-                    shard.timers.insert(*timer, self.now_us + u64::from(*after_ms) * 1_000);
+                Effect::SetTimer { timer, after_ms, yields } => {
+                    let throttled_ms = self.settings.driver.throttle_ms(*after_ms);
+                    let after_ms = if *yields { throttled_ms } else { *after_ms };
+                    shard.timers.insert(*timer, self.now_us + u64::from(after_ms) * 1_000);
                 }
                 Effect::CancelTimer(timer) => drop(shard.timers.remove(timer)),
                 Effect::Reply { .. } | Effect::Send { .. } | Effect::Report(_) => {}
@@ -89,6 +93,9 @@ impl Checks<'_> {
         let at = &self.hosts[host];
         let Some(process) = &at.process else { return };
         let shard = &process.shards[usize::from(index)];
+        if self.ghost.shard(host, index).has_unflushed {
+            return self.violate_duty(host, "ends a turn without flushing a message or a reply");
+        }
         if !shard.inbox.is_empty() {
             return;
         }

@@ -68,6 +68,8 @@ pub(crate) struct ShardGhost {
     /// The number of messages that have left the inbox, and were neither stepped nor dropped. It
     /// omits page requests, of which the driver ignores duplicates.
     pub(crate) held_messages: usize,
+    /// Whether a message or a reply has followed the last flush. A node would still buffer it.
+    pub(crate) has_unflushed: bool,
     /// The timers that the replica has set, each with its time in microseconds.
     pub(crate) timers: BTreeMap<Timer, u64>,
     /// The fsyncs that the replica waits for, each with the disk's step that has asked for it.

@@ -7,7 +7,6 @@ use cartwheel_protocol::{
     id::NodeId,
     key::RecordKey,
     object::Addition,
-    record::Stored,
     request::{Operation, Refusal, Request, Response},
     view::View,
 };
@@ -56,21 +55,11 @@ impl Write {
 }
 
 impl Checks<'_> {
-    /// Records a request that a replica is about to get. Returns the size of its record.
-    pub(crate) fn note_start(
-        &mut self,
-        host: usize,
-        shard: u16,
-        number: u64,
-        request: &Request,
-    ) -> usize {
+    /// Records a request that a replica is about to get.
+    pub(crate) fn note_start(&mut self, host: usize, shard: u16, number: u64, request: &Request) {
         let partition = self.settings.partitions.of(&request.key);
         let key = RecordKey { partition, key: request.key.clone() };
         let at = &self.hosts[host];
-        let bytes = match at.disk.record(&key) {
-            Stored::Found(record) => record.object.size_hint(),
-            Stored::Absent | Stored::Corrupt => 0,
-        };
         let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == key.key.bucket);
         let is_own =
             |of: &Write| at.view_of(partition).is_some_and(|view| of.has_slot(at.id(), view));
@@ -78,7 +67,6 @@ impl Checks<'_> {
         if let Some(write) = write.filter(is_own) {
             self.ghost.processes[host].writes.insert(number, write);
         }
-        bytes
     }
 
     /// Checks a replica's reply, before the request queue turns it into responses.

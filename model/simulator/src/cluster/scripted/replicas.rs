@@ -187,7 +187,7 @@ impl Replicas {
 
     /// Passes one input to a node. A stopped node ignores it.
     pub fn step(&mut self, id: NodeId, input: Input) -> Vec<NodeEffect> {
-        self.cluster.notify(host(id.0), 0, self.cluster.event_for(input));
+        self.cluster.notify(host(id.0), 0, self.cluster.event_for(host(id.0), input));
         self.take_effects()
     }
 
