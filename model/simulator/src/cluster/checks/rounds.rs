@@ -23,8 +23,8 @@ use crate::{disk::Disk, event::Run, host::Host};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rounds {
     judged: BTreeMap<(ViewId, NodeId), bool>,
-    /// Nodes that are fit only because of unsynced writes, with the step that must be synced.
-    unsynced: Vec<(ViewId, Run, u64)>,
+    /// Nodes that are fit only because of unsynced writes, with the shard and its last step.
+    unsynced: Vec<(ViewId, Run, u16, u64)>,
     /// The digests of objects that may be reaped, because all nodes were fit in their round.
     cleared: BTreeSet<Digest>,
 }
@@ -33,11 +33,6 @@ impl Rounds {
     /// Whether `node` was unfit when it adopted the reap round of `view`.
     pub(crate) fn was_unfit(&self, view: ViewId, node: NodeId) -> bool {
         self.judged.get(&(view, node)) == Some(&false)
-    }
-
-    /// Records that a process's writes up to `step` are durable.
-    pub(crate) fn synced(&mut self, run: Run, step: u64) {
-        self.unsynced.retain(|(_, of, needed)| *of != run || *needed > step);
     }
 }
 
@@ -62,7 +57,7 @@ impl Checks<'_> {
         let fit = are_fit(Disk::record);
         rounds.judged.insert((view.id(), at.id()), fit);
         if fit && at.disk.has_tail() && !are_fit(Disk::durable) {
-            rounds.unsynced.push((view.id(), process.run, at.disk.step()));
+            rounds.unsynced.push((view.id(), process.run, shard, at.disk.step()));
         }
         if view.listed().iter().all(|node| rounds.judged.get(&(view.id(), *node)) == Some(&true)) {
             rounds.cleared.extend(page.items.iter().map(|item| item.digest));
@@ -72,15 +67,12 @@ impl Checks<'_> {
     /// Checks a node's claim that it is fit for the reap round of `view`.
     pub(crate) fn check_fit(&self, run: Run, view: ViewId) -> Result<(), Violation> {
         let at = &self.hosts[run.host];
+        let is_pending = |&(round, of, shard, step): &(ViewId, Run, u16, u64)| {
+            (round, of) == (view, run) && at.disk.has_unsynced(shard, step)
+        };
         let reason = if self.ghost.rounds.judged.get(&(view, at.id())) != Some(&true) {
             "it was unfit when it adopted that view"
-        } else if self
-            .ghost
-            .rounds
-            .unsynced
-            .iter()
-            .any(|(round, of, _)| (*round, *of) == (view, run))
-        {
+        } else if self.ghost.rounds.unsynced.iter().any(is_pending) {
             "its verdict depends on unsynced writes"
         } else if prunes_live_actor(at, view) {
             "the round prunes a vector-clock entry of its current incarnation"
