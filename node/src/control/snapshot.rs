@@ -6,12 +6,13 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_driver::startup::{RosterRow, ViewSummary, suspected_peers};
 use cartwheel_protocol::{
     TreeId,
     id::NodeId,
     key::Partition,
     membership::{Disposition, Membership, Row, Status, nodes_to_catch_up},
-    ring::{Command, Member},
+    ring::Command,
     shard_of,
     view::{View, ViewId},
 };
@@ -49,13 +50,7 @@ impl Snapshot {
             Some(_) if is_removed => Standing::Removed,
             Some(_) => Standing::Joining,
         };
-        // Removed nodes are not reported as suspected.
-        let is_gone = |node: &NodeId| {
-            let row = membership.rows().find(|row| row.node == *node);
-            row.is_some_and(|row| row.status == Status::Removed)
-        };
-        let mut suspected = membership.suspected();
-        suspected.retain(|node| !is_gone(node));
+        let suspected = suspected_peers(membership);
         let mut addresses = membership.addresses();
         addresses.extend(row.map(|row| (me, row.label.address.clone())));
         Self { view, standing, suspected, addresses, is_reachable: false }
@@ -169,7 +164,9 @@ fn row_seen(
     suspected: &[NodeId],
     catching_up: &[NodeId],
 ) -> MemberStatus {
-    let listed: Option<&Member> = view.and_then(|view| view.member(row.node));
+    let RosterRow { node, name, address, membership, is_suspected } =
+        RosterRow::new(row, view, suspected);
+    let (zone, weight) = membership.unzip();
     let must_catch_up = catching_up.contains(&row.node);
     // Compare epochs, because a view bump does not require catching up again.
     let caught_up = row.caught_up.map(ViewId::epoch);
@@ -179,16 +176,16 @@ fn row_seen(
         view.is_some_and(|view| view.next().unwrap_or(view.layout()).member(row.node).is_some());
     let status = if stays && row.status == Status::Leaving { Status::Up } else { row.status };
     MemberStatus {
-        node: row.node.0,
-        name: row.label.name.to_string(),
-        address: row.label.address.to_string(),
-        zone: listed.map(|member| member.zone.to_string()),
-        weight: listed.map(|member| member.weight),
+        node: node.0,
+        name,
+        address,
+        zone: zone.map(|zone| zone.to_string()),
+        weight,
         status: status.to_string(),
         view: row.view.map(|view| view.to_string()),
         must_catch_up,
         has_caught_up: must_catch_up && has_caught_up,
-        is_suspected: suspected.contains(&row.node),
+        is_suspected,
     }
 }
 
@@ -210,17 +207,18 @@ fn shard_seen(shard: &ShardStatus) -> ShardSeen {
 }
 
 fn view_seen(view: &View) -> ViewSeen {
+    let ViewSummary { id, layout, voters, draining } = ViewSummary::new(view);
     ViewSeen {
-        id: view.id().to_string(),
-        layout: view.layout().number(),
+        id,
+        layout,
         hash: view.layout().hash().0,
         wire_version: view.wire_version(),
         next: view.next().map(|next| next.number()),
         in_progress: view.change().commands.iter().map(|staged| staged.id).collect(),
         settled: view.change().settled.to_vec(),
-        draining: view.layout().draining().iter().map(|member| member.id.0).collect(),
+        draining: draining.iter().map(|node| node.0).collect(),
         zones: ZoneRange::of(view.layout()),
-        voters: view.layout().members().iter().map(|member| member.id.0).collect(),
+        voters: voters.iter().map(|node| node.0).collect(),
         buckets: view.layout().live_buckets().cloned().collect(),
     }
 }
@@ -232,7 +230,7 @@ mod tests {
         id::Zone,
         key::Partitions,
         reap_page::Reaped,
-        ring::{Layout, Staged, StagedChange},
+        ring::{Layout, Member, Staged, StagedChange},
         view::Change,
     };
 

@@ -153,6 +153,7 @@ fn failure(error: ConnectionError) -> Answer {
     }
 }
 
+/// Decodes the parts of a `members` response that the driver has supplied.
 fn roster(cluster: ClusterId, members: Members) -> Roster {
     let ids = |nodes: Vec<u64>| nodes.into_iter().map(NodeId).collect();
     let view = members.view.map(|view| ViewSummary {

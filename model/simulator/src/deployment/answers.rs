@@ -1,10 +1,9 @@
 //! Answers: what a starting node hears at an address, from a node that serves or starts there.
 
-use cartwheel_driver::startup::{Answer, Caller, Question, Reply, Roster, RosterRow, ViewSummary};
+use cartwheel_driver::startup::{Answer, Caller, Question, Reply, Roster};
 use cartwheel_protocol::{
-    id::{ClusterId, NodeId},
-    membership::{IdentityResponse, Membership, Status},
-    ring::Member,
+    id::ClusterId,
+    membership::{IdentityResponse, Status},
 };
 
 use super::Deployment;
@@ -87,7 +86,7 @@ impl Deployment {
         let membership = &host.process.as_ref().expect("the node serves").membership;
         match question {
             Question::Probe { .. } => Answer::Serves { cluster: id, node: me },
-            Question::Roster(_) => Answer::Roster(roster(id, me, membership)),
+            Question::Roster(_) => Answer::Roster(Roster::new(id, me, membership)),
             Question::Identity { node, .. } => {
                 let knows = host.disk.known.last(node).cloned();
                 let from = cluster.announcement(machine);
@@ -105,28 +104,4 @@ impl Deployment {
 
 fn failed(why: String) -> Answer {
     Answer::Failed { cluster: None, why }
-}
-
-fn roster(cluster: ClusterId, node: NodeId, membership: &Membership) -> Roster {
-    let suspected = membership.suspected();
-    let mut rows = Vec::new();
-    for row in membership.rows() {
-        let member = membership.view().and_then(|view| view.member(row.node));
-        rows.push(RosterRow {
-            node: row.node,
-            name: row.label.name.to_string(),
-            address: row.label.address.to_string(),
-            membership: member.map(|member| (member.zone.clone(), member.weight)),
-            is_suspected: suspected.contains(&row.node),
-        });
-    }
-
-    let ids = |members: &[Member]| members.iter().map(|member| member.id).collect();
-    let view = membership.view().map(|view| ViewSummary {
-        id: view.id().to_string(),
-        layout: view.layout().number(),
-        voters: ids(view.layout().members()),
-        draining: ids(view.layout().draining()),
-    });
-    Roster { cluster, node, view, rows }
 }

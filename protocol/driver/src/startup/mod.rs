@@ -44,7 +44,7 @@ pub use self::{
     meeting::{Meeting, Reaction},
     predecessor::Predecessor,
     replacement::{SALVAGE_ADVICE, Successor},
-    roster::{Roster, RosterRow, ViewSummary},
+    roster::{Roster, RosterRow, ViewSummary, suspected_peers},
     seed_watch::SeedWatch,
     step::{Answer, Caller, Decision, Effect, Exit, Input, Lookup, Question, Reply, Task},
 };
