@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
 };
 
-use cartwheel_driver::startup::SALVAGE_ADVICE;
+use cartwheel_driver::startup::Advice;
 use cartwheel_protocol::{id::NodeId, membership::LastSeenIncarnation};
 
 use crate::{config::ConfigError, engine::EngineError, store::StoreError};
@@ -24,21 +24,20 @@ pub enum NodeError {
     #[error(
         "the store is behind: other nodes have seen {known}, which it lacks. It was rolled back \
          or is an old copy, so as {node} it would lose acknowledged writes; nothing was changed. \
-         To replace the node, start with --name, --seed and --join. Only if the newer state is \
-         lost everywhere, such as after a power failure on all disks, start once with \
-         --accept-rollback: the writes that the store lacks may then be lost, and removed data may \
-         return"
+         {advice}"
     )]
     Behind {
         /// Id of the node.
         node: NodeId,
         /// The incarnation that the store lacks, entirely or in part.
         known: LastSeenIncarnation,
+        /// What the operator can do.
+        advice: Advice,
     },
     /// The store is unusable, and the members have not agreed to replace it.
     #[error(
         "the store in {} is unusable, and was left in place because the cluster has not agreed to \
-         replace it ({why}). Start the other nodes. {SALVAGE_ADVICE}",
+         replace it ({why}). Start the other nodes. {advice}",
         path.display()
     )]
     NoReplacement {
@@ -46,6 +45,8 @@ pub enum NodeError {
         path: PathBuf,
         /// The last response or error from each seed and caller.
         why: String,
+        /// What the operator can do.
+        advice: Advice,
     },
     /// The store is unusable, and a new one does not fit beside it.
     #[error(

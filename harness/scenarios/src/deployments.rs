@@ -149,7 +149,10 @@ impl Planner<'_> {
         self.seeds = self.draw_seeds();
         for machine in self.machines.clone() {
             let after_ms = self.rng.below(1_000);
-            self.install(after_ms, machine, OWN, self.seeds.clone());
+            // The first machine had nobody to name as a seed.
+            let is_seedless = machine.name == 1 && self.rng.chance(0.15);
+            let seeds = if is_seedless { Vec::new() } else { self.seeds.clone() };
+            self.install(after_ms, machine, OWN, seeds);
         }
 
         // Each round of `init` is a retry, in case the one before was refused.
@@ -325,6 +328,7 @@ mod tests {
             "members confirm its view",
             "is being dialled",
             "gets its current store back",
+            "exits: Unusable",
         ];
         for scenario in (0..3_000).map(Scenario::draw).filter(|it| !it.deployment.is_empty()) {
             let deployment =

@@ -84,6 +84,7 @@ impl Executor {
                     Effect::Reply { call, reply } => self.reply(call, reply),
                     Effect::Info(text) => tracing::info!("{text}"),
                     Effect::Warn(text) => tracing::warn!("{text}"),
+                    Effect::Advise { why, advice } => tracing::warn!("{why}. {advice}"),
                     Effect::Status(why) => listeners.pages.wait_for(why),
                     Effect::Decide(decision) => return decision,
                 }

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use cartwheel_driver::startup::{CONTACT_TTL, Caller, Decision, Question, SALVAGE_ADVICE};
+use cartwheel_driver::startup::{Advice, CONTACT_TTL, Caller, Decision, Question};
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     id::{ClusterId, NodeId},
@@ -261,21 +261,37 @@ impl Deployment {
         if let Some(cluster) = self.cluster_served_by(machine) {
             return self.check_view(machine, cluster).and(self.check_joined(machine, cluster));
         }
-        let Machine { seeds, store, last_words, .. } = &self.machines[&machine];
-        let (can_serve, advice) = match (store.cluster(), &store.damage) {
-            (None, _) => (self.can_join(machine), "--seed"),
-            (Some(_), None) => (true, ""),
-            // Such a node exits at once, with an error that is not the machine's.
-            (Some(_), Some(_)) if seeds.is_empty() => return Ok(()),
-            (Some(_), Some(_)) if self.has_reached_nobody(machine) => (false, "--seed"),
-            (Some(cluster), Some(_)) => (self.can_be_replaced(machine, cluster), SALVAGE_ADVICE),
+        let Machine { seeds, store, advice, .. } = &self.machines[&machine];
+        let can_serve = match (store.cluster(), &store.damage) {
+            (None, _) => self.can_join(machine),
+            (Some(_), None) => true,
+            (Some(cluster), Some(_)) => !seeds.is_empty() && self.can_be_replaced(machine, cluster),
         };
+        let fitting = self.fitting_advice(machine);
         if can_serve {
-            Err(format!("could serve, but does not; its last warning was \"{last_words}\""))
-        } else if last_words.contains(advice) {
+            Err(format!("could serve, but does not; its advice is {advice:?}"))
+        } else if advice.as_ref().is_some_and(|advice| fitting.contains(advice)) {
             Ok(())
         } else {
-            Err(format!("cannot serve, and does not advise \"{advice}\" in \"{last_words}\""))
+            Err(format!("cannot serve, and its advice is {advice:?} instead of one of {fitting:?}"))
+        }
+    }
+
+    /// Returns what a node that cannot serve may advise.
+    fn fitting_advice(&self, machine: usize) -> Vec<Advice> {
+        let Machine { address, seeds, store, .. } = &self.machines[&machine];
+        match (&store.damage, store.pinned) {
+            (None, Some(cluster)) => vec![Advice::AddSeedOf(cluster)],
+            (None, None) if self.clusters_of(&self.serving_seeds(machine)).len() > 1 => {
+                vec![Advice::KeepSeedsOfOneCluster]
+            }
+            (None, None) => vec![Advice::AddSeedOrInit(address.clone()), Advice::AddSeedOfCaller],
+            (Some(Damage::RolledBack(_)), _) if seeds.is_empty() => {
+                vec![Advice::ReplaceOrAcceptRollback]
+            }
+            (Some(_), _) if seeds.is_empty() => vec![Advice::ReplaceOrSalvage],
+            (Some(_), _) if self.has_reached_nobody(machine) => vec![Advice::AddSeedOrSalvage],
+            (Some(_), _) => vec![Advice::Salvage, Advice::AddSeedOrSalvage],
         }
     }
 

@@ -17,7 +17,7 @@ mod step;
 
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
-use cartwheel_driver::startup::{Answer, BoundStore, Caller, Input, Question, Startup};
+use cartwheel_driver::startup::{Advice, Answer, BoundStore, Caller, Input, Question, Startup};
 use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
@@ -84,8 +84,8 @@ struct Machine {
     process: Process,
     /// The time at which the process started or last ended.
     process_us: u64,
-    /// The node's last warning or error since its store last served.
-    last_words: String,
+    /// The last advice of its current process or, if that has exited, of its error.
+    advice: Option<Advice>,
 }
 
 /// The files of a store. Its records are on the host's disk in its cluster.

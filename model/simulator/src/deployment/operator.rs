@@ -134,7 +134,7 @@ impl Deployment {
             ids: 0,
             process: Process::Down,
             process_us: self.now_us,
-            last_words: String::new(),
+            advice: None,
         };
         self.machines.insert(number, machine);
     }

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_driver::startup::{
-    Answer, BoundStore, Caller, Config, Decision, Effect, Exit, Input, Lookup, Predecessor, Reply,
-    SALVAGE_ADVICE, Startup, StoreState, Successor, Task, has_left,
+    Answer, BoundStore, Caller, Config, Decision, Effect, Input, Lookup, Predecessor, Reply,
+    Startup, StoreState, Successor, Task, has_left,
 };
 use cartwheel_properties::panics;
 use cartwheel_protocol::{
@@ -37,6 +37,7 @@ impl Deployment {
         let witness = self.witness(machine);
         let starting = Starting { startup, task: 0, answers: Vec::new(), witness };
         self.set_process(machine, Process::Starting(Box::new(starting)));
+        self.machine(machine).advice = None;
         self.step(machine, Input::Begin);
     }
 
@@ -111,9 +112,10 @@ impl Deployment {
                 Effect::Begin(task) => self.begin(machine, task),
                 Effect::Reply { reply, .. } => replies.push(reply),
                 Effect::Info(text) => self.note(machine, format_args!("logs: {text}")),
-                Effect::Warn(text) => {
-                    self.note(machine, format_args!("warns: {text}"));
-                    self.machine(machine).last_words = text;
+                Effect::Warn(text) => self.note(machine, format_args!("warns: {text}")),
+                Effect::Advise { why, advice } => {
+                    self.note(machine, format_args!("warns: {why}. {advice}"));
+                    self.machine(machine).advice = Some(advice);
                 }
                 Effect::Status(_) => {}
                 Effect::Decide(decision) => self.carry_out(machine, decision),
@@ -202,10 +204,8 @@ impl Deployment {
                 self.start(machine);
             }
             Decision::Exit(exit) => {
-                let why =
-                    if let Exit::NoReplacement(why) = exit { why } else { format!("{exit:?}") };
-                self.note(machine, format_args!("exits: {why}"));
-                self.machine(machine).last_words = format!("{why}. {SALVAGE_ADVICE}");
+                self.note(machine, format_args!("exits: {exit:?}"));
+                self.machine(machine).advice = Some(exit.advice());
                 self.exit(machine);
             }
         }
@@ -238,12 +238,11 @@ impl Deployment {
     /// Starts the node in its cluster. It uses its `callers` as further seeds.
     fn serve(&mut self, machine: usize, callers: Vec<String>) {
         let member = self.member(machine);
-        let Machine { seeds, joins, store, last_words, .. } = self.machine(machine);
+        let Machine { seeds, joins, store, .. } = self.machine(machine);
         let id = store.cluster().expect("the store is bound");
         let seeds = [seeds.clone(), callers].concat();
         let joins = joins.then(|| Command::Join(member.clone()));
         store.successor = None;
-        last_words.clear();
         self.note(machine, format_args!("serves {id}"));
         self.set_process(machine, Process::Serving(id));
 

@@ -16,6 +16,7 @@
 //! A node that serves keeps finding its peers. [`SeedWatch`] chooses which seeds it probes, and
 //! [`Meeting`] says what follows from a handshake.
 
+mod advice;
 mod claim;
 mod discovery;
 mod first_layout;
@@ -36,18 +37,19 @@ use cartwheel_protocol::{
     membership::{LastSeenIncarnation, bootstrap::WaitingNode},
 };
 
-use self::{claim::Claimant, discovery::Discovery, replacement::Replacement};
 pub use self::{
+    advice::Advice,
     claim::{BoundStore, has_left},
     discovery::CONTACT_TTL,
     first_layout::{FirstLayout, Objection},
     meeting::{Meeting, Reaction},
     predecessor::Predecessor,
-    replacement::{SALVAGE_ADVICE, Successor},
+    replacement::Successor,
     roster::{Roster, RosterRow, ViewSummary, suspected_peers},
     seed_watch::SeedWatch,
     step::{Answer, Caller, Decision, Effect, Exit, Input, Lookup, Question, Reply, Task},
 };
+use self::{claim::Claimant, discovery::Discovery, replacement::Replacement};
 
 /// A node's start, from the opening of a store until it serves, is replaced, or the node exits.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use std::{
 
 use cartwheel_protocol::{id::ClusterId, membership::bootstrap::WaitingNode, ring::Member};
 
-use super::{Answer, Roster};
+use super::{Advice, Answer, Roster};
 
 /// Maximum number of addresses listed in a status message.
 const MAX_LISTED: usize = 4;
@@ -207,8 +207,8 @@ impl Probes {
     /// Returns why bootstrapping is unsafe, or `None` if it is allowed. An unreachable node may
     /// already have a cluster, so it blocks the bootstrap unless `despite_silence` is set.
     pub(super) fn bootstrap_objection(&self, despite_silence: bool) -> Option<String> {
-        if let Some(why) = self.conflict() {
-            return Some(why);
+        if let Some((why, advice)) = self.conflict() {
+            return Some(format!("{why}. {advice}"));
         }
 
         let mut silence = None;
@@ -238,9 +238,17 @@ impl Probes {
         silence
     }
 
+    /// Returns what an operator can do for `me`, if these results make it join no cluster.
+    pub(super) fn advice(&self, me: &Member) -> Option<Advice> {
+        if self.bootstrap_objection(true).is_none() {
+            return Some(Advice::AddSeedOrInit(me.address.clone()));
+        }
+        self.conflict().map(|(_, advice)| advice)
+    }
+
     /// Describes the clusters among which only an operator can choose: several that the seeds
     /// belong to or, if the seeds have none, those of the callers.
-    fn conflict(&self) -> Option<String> {
+    fn conflict(&self) -> Option<(String, Advice)> {
         let describe = |clusters: BTreeMap<ClusterId, BTreeSet<&str>>, verb: &str| {
             let parts = clusters.iter().map(|(cluster, nodes)| {
                 let nodes: Vec<&str> = nodes.iter().take(MAX_LISTED).copied().collect();
@@ -251,29 +259,24 @@ impl Probes {
 
         let of_seeds = self.clusters(|source, _| source == Source::Seed);
         if of_seeds.len() > 1 {
-            return Some(format!(
-                "its seeds belong to different clusters: {}; it will join when they agree, so \
-                 restart it with a --seed of one cluster only",
-                describe(of_seeds, "to")
-            ));
+            let why =
+                format!("its seeds belong to different clusters: {}", describe(of_seeds, "to"));
+            return Some((why, Advice::KeepSeedsOfOneCluster));
         }
         let of_callers = self.clusters(|source, _| source == Source::Caller);
         if !of_seeds.is_empty() || of_callers.is_empty() {
             return None;
         }
-        Some(format!(
-            "no seed has a cluster, but its address is being dialled ({}); to rejoin that cluster, \
-             add one of its members as --seed, and for a new cluster, use another address or \
-             stop that cluster's nodes",
-            describe(of_callers, "in cluster")
-        ))
+        let callers = describe(of_callers, "in cluster");
+        let why = format!("no seed has a cluster, but its address is being dialled ({callers})");
+        Some((why, Advice::AddSeedOfCaller))
     }
 }
 
 /// Explains why the node is still waiting.
 impl fmt::Display for Probes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(why) = self.conflict() {
+        if let Some((why, _)) = self.conflict() {
             return f.write_str(&why);
         }
         let others = self.0.iter().filter(|(_, result)| *result != ProbeResult::Itself);
@@ -417,7 +420,8 @@ mod tests {
     #[test]
     fn caller_that_is_not_followed_is_named_with_both_ways_out() {
         let probes = called(&vec![silent(); 9], &[(C1, Listing::Name)]);
-        for message in [probes.to_string(), probes.bootstrap_objection(true).expect("a cluster")] {
+        let status = format!("{probes}. {}", probes.advice(&me()).expect("an operator must act"));
+        for message in [status, probes.bootstrap_objection(true).expect("a cluster")] {
             for part in [&format!("c0:7400 in cluster {C1}"), "--seed", "another address"] {
                 assert!(message.contains(part), "{part} is missing in: {message}");
             }

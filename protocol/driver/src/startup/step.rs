@@ -11,7 +11,7 @@ use cartwheel_protocol::{
     ring::Layout,
 };
 
-use super::{FirstLayout, Objection, Roster, Successor};
+use super::{Advice, FirstLayout, Objection, Roster, Successor};
 
 /// An event that a starting node handles.
 #[derive(Clone, Debug)]
@@ -56,6 +56,13 @@ pub enum Effect {
     Info(String),
     /// Logs a problem.
     Warn(String),
+    /// Logs a problem that only an operator may be able to solve.
+    Advise {
+        /// Why the node cannot serve yet.
+        why: String,
+        /// What to log after that.
+        advice: Advice,
+    },
     /// Sets the reason for waiting that health checks show.
     Status(String),
     /// Ends the current task, and acts on the store. It is the last effect of its step.
@@ -249,10 +256,27 @@ pub enum Exit {
     Unusable,
     /// The store lacks this incarnation, and the node lacks the options to be replaced.
     Behind(LastSeenIncarnation),
-    /// The cluster has not agreed to a replacement in time. This has the reason from each address.
-    NoReplacement(String),
+    /// The cluster has not agreed to a replacement in time.
+    NoReplacement {
+        /// The reason from each address.
+        why: String,
+        /// What follows from those reasons.
+        advice: Advice,
+    },
     /// Another store has taken the path of the data directory.
     Displaced,
+}
+
+impl Exit {
+    /// Returns what the node's error tells its operator to do.
+    pub fn advice(&self) -> Advice {
+        match self {
+            Self::Unusable => Advice::ReplaceOrSalvage,
+            Self::Behind(_) => Advice::ReplaceOrAcceptRollback,
+            Self::NoReplacement { advice, .. } => advice.clone(),
+            Self::Displaced => Advice::CheckVolume,
+        }
+    }
 }
 
 impl Lookup {

@@ -97,7 +97,7 @@ impl Node {
         let mut effects = Vec::new();
         self.startup.step(self.now, input, &mut effects);
         for effect in &effects {
-            if let Effect::Warn(text) = effect {
+            if let Effect::Warn(text) | Effect::Advise { why: text, .. } = effect {
                 self.log += text;
             }
         }
@@ -161,10 +161,9 @@ fn replacement_needs_a_live_majority_that_suspects_the_node() {
 fn without_a_member_the_node_exits_and_asks_for_a_seed() {
     let mut node = Node::unusable();
     node.now = Duration::from_secs(60);
-    let Exit::NoReplacement(why) = exit(node.hear(Answer::Silent("refused".to_owned()))) else {
-        panic!("another exit")
-    };
-    assert_eq!(why, "seed:7400: refused; no member was found, so add a running member as --seed");
+    let exit = exit(node.hear(Answer::Silent("refused".to_owned())));
+    let why = "seed:7400: refused; no member was found".to_owned();
+    assert_eq!(exit, Exit::NoReplacement { why, advice: Advice::AddSeedOrSalvage });
 }
 
 #[test]
