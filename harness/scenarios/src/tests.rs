@@ -18,17 +18,19 @@ fn first_scenario(is_wanted: impl Fn(&Scenario) -> bool) -> Scenario {
     (0..1_000).map(Scenario::draw).find(is_wanted).expect("one of the first seeds draws it")
 }
 
+/// In some of these seeds, the shard that panics has requests whose futures are then dropped.
 #[test]
 fn a_panic_of_the_core_is_a_violation_with_its_location() {
-    let scenario = Scenario::draw(0);
-    let mut settings = scenario.settings(None);
-    // The core computes the leaf of a key from four digits.
-    settings.core.tree_depth = 5;
-    let played = play::play_with(&scenario, settings, |_| {});
+    for scenario in (0..6).map(Scenario::draw) {
+        let mut settings = scenario.settings(None);
+        // The core computes the leaf of a key from four digits.
+        settings.core.tree_depth = 5;
+        let played = play::play_with(&scenario, settings, |_| {});
 
-    let failure = played.failure.expect("the core panics");
-    assert_eq!(failure.kind, Kind::Violation(Property::NoStepPanics), "{failure}");
-    assert!(failure.what.contains("at protocol/src/merkle.rs:"), "{failure}");
+        let failure = played.failure.expect("the core panics");
+        assert_eq!(failure.kind, Kind::Violation(Property::NoStepPanics), "{failure}");
+        assert!(failure.what.contains("at protocol/src/merkle.rs:"), "{failure}");
+    }
 }
 
 #[test]

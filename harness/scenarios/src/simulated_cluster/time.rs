@@ -9,6 +9,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
+    thread,
     time::Duration,
 };
 
@@ -192,6 +193,9 @@ impl Future for Reply<'_> {
 impl Drop for Reply<'_> {
     fn drop(&mut self) {
         self.cluster.waiting.borrow_mut().responses.remove(&self.number);
-        self.cluster.simulation_mut().abandon(self.host, self.number);
+        // A panic leaves its step half done. Another step may panic too, which would abort.
+        if !thread::panicking() {
+            self.cluster.simulation_mut().abandon(self.host, self.number);
+        }
     }
 }
