@@ -13,19 +13,34 @@ use cartwheel_protocol::{
 use cartwheel_scenarios::{Kind, Scenario, play, play_with_proposers};
 use cartwheel_simulator::Property;
 
+/// The saved scenarios that take as long as all others together.
+const LONG: [&str; 2] = ["removal-reaped-in-flight", "two-dead-joiners"];
+
 #[test]
-#[cfg_attr(not(feature = "mutants"), ignore = "slow: plays every saved scenario")]
 fn saved_scenarios_pass_and_catch_their_mutants() {
+    play_saved(|name| !LONG.contains(&name));
+}
+
+#[test]
+#[cfg_attr(not(feature = "mutants"), ignore = "slow: plays the longest saved scenarios")]
+fn long_saved_scenarios_pass_and_catch_their_mutants() {
+    play_saved(|name| LONG.contains(&name));
+}
+
+fn play_saved(is_selected: impl Fn(&str) -> bool) {
     assert_eq!(HAS_MUTANTS, cfg!(feature = "mutants"), "enable cartwheel-scenarios/mutants too");
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../model/simulator/seeds");
     let mut count = 0;
     let mut undetected = Vec::new();
     for file in fs::read_dir(dir).expect("the directory exists") {
         let path = file.expect("it can be listed").path();
+        let name = path.file_stem().map(|name| name.to_string_lossy()).unwrap_or_default();
+        if !is_selected(&name) {
+            continue;
+        }
         let scenario = Scenario::read(&path).expect("a scenario");
         let sound = play(&scenario, None).failure;
         assert_eq!(sound, None, "{}", path.display());
-        let name = path.file_stem().map(|name| name.to_string_lossy()).unwrap_or_default();
         if let Some(mutant) = Mutant::named(&name).filter(|_| HAS_MUTANTS)
             && play(&scenario, Some(mutant)).failure.is_none()
         {
