@@ -2,7 +2,9 @@
 //!
 //! One service is installed and bootstrapped, often beside another that has the same node names.
 //! Its machines then suffer a few kinds of faults. Most strike the same *victim*, because startup
-//! goes wrong when one node's history is longer than what a stale seed knows of it.
+//! goes wrong when one node's history is longer than what a stale seed knows of it. Two
+//! coincidences that independent faults would hardly produce are planned as a whole: seeds in both
+//! clusters before the faults, and rebuilt seeds after them.
 
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::mutants::Mutant;
@@ -102,9 +104,23 @@ impl Scenario {
             installed: 0,
             last_address: 0,
         };
-        let reused = if planner.rng.chance(0.4) { planner.install_foreign() } else { None };
-        planner.install_own(reused);
+        if planner.rng.chance(0.35) {
+            planner.install_own(None);
+            planner.add_stray_seed();
+        } else if planner.rng.chance(0.4) {
+            // The other cluster still dials an address that is reused.
+            let foreign = [1, 2, 3].map(|name| planner.new_machine(name));
+            planner.install_foreign(&foreign);
+            let reused = planner.pick(&foreign);
+            let is_reused = planner.rng.chance(0.7);
+            planner.install_own(is_reused.then_some(reused));
+        } else {
+            planner.install_own(None);
+        }
         planner.add_faults();
+        if planner.rng.chance(0.3) {
+            planner.rebuild_seeds();
+        }
         self.deployment = planner.steps;
         self.deployment.sort_by_key(|step| step.at_ms);
     }
@@ -124,17 +140,13 @@ impl Scenario {
 }
 
 impl Planner<'_> {
-    /// Bootstraps the other service. May return one of its machines, whose address is to be reused
-    /// while its cluster still dials it.
-    fn install_foreign(&mut self) -> Option<Machine> {
-        let machines: Vec<Machine> = (1..=3).map(|name| self.new_machine(name)).collect();
-        for machine in &machines {
+    /// Installs and bootstraps the other service.
+    fn install_foreign(&mut self, machines: &[Machine; 3]) {
+        for machine in machines {
             self.install(0, *machine, FOREIGN, vec![Seed::Service(FOREIGN)]);
         }
         self.add(500, machines[0], Action::Init { expect: 3, despite_silence: false });
-        self.now_ms = 3_000;
-        let reused = self.pick(&machines);
-        self.rng.chance(0.7).then_some(reused)
+        self.now_ms += 3_000;
     }
 
     /// Installs the machines of [`OWN`], and runs `init` at several of them at once.
@@ -178,6 +190,70 @@ impl Planner<'_> {
             1 => machines.map(|machine| Seed::Machine(machine.number)).collect(),
             _ => vec![Seed::Service(OWN)],
         }
+    }
+
+    /// Damages the store of a joiner, one of whose seeds has passed to the other service. That has
+    /// a namesake which is down, and the only seed of its own that it reaches may have missed it.
+    fn add_stray_seed(&mut self) {
+        let joiner = self.new_machine(self.installed as u8 + 1);
+        let foreign = [1, 2, joiner.name].map(|name| self.new_machine(name));
+        let [stale, current] = [self.machines[0], self.machines[1]];
+        let seeds = [stale, current, foreign[1]].map(|seed| Seed::Address(seed.address));
+        if self.rng.chance(0.9) {
+            self.add(0, stale, Action::Cut);
+        }
+        self.install(0, joiner, OWN, seeds.into());
+        self.now_ms += self.rng.between(500, 2_000);
+        self.install_foreign(&foreign);
+
+        let for_ms = self.rng.between(4_000, 8_000);
+        for machine in [joiner, stale, foreign[0], foreign[1]] {
+            self.interrupt(machine, for_ms, Action::Cut, Action::Reconnect);
+        }
+        self.interrupt(foreign[2], for_ms, Action::Stop, Action::Start);
+        let damage = if self.rng.chance(0.85) {
+            Action::LoseIdentity
+        } else {
+            self.pick(&[Action::Corrupt, Action::Wipe])
+        };
+        self.add(0, joiner, damage);
+        self.now_ms += for_ms;
+
+        // Without the stray seed, the joiner can be replaced, and holds up no later change.
+        if self.rng.chance(0.7) {
+            self.add(0, foreign[1], Action::Retire);
+        }
+        self.machines.push(joiner);
+    }
+
+    /// Wipes the seeds, perhaps after their removal, and repeats `init` beside the other members.
+    fn rebuild_seeds(&mut self) {
+        let machines = self.machines.clone();
+        let (mut seeds, others) = machines.split_at(self.seeds.len());
+        // The operator overrides the members' silence, but a seed that keeps its store refuses.
+        let despite_silence = self.rng.chance(0.4);
+        if despite_silence {
+            others.iter().for_each(|other| self.add(0, *other, Action::Cut));
+            if let [wiped @ .., last] = seeds
+                && !wiped.is_empty()
+            {
+                self.add(0, *last, Action::Corrupt);
+                seeds = wiped;
+            }
+        }
+        if self.rng.chance(0.3) {
+            for seed in seeds {
+                self.interrupt(*seed, 5_000, Action::Stop, Action::Start);
+                self.add(0, *seed, Action::Remove);
+            }
+            self.now_ms += 4_000;
+        }
+        seeds.iter().for_each(|seed| self.add(0, *seed, Action::Wipe));
+
+        // `init --if-needed` first waits 7 s. The last step keeps the faults in force meanwhile.
+        self.now_ms += self.rng.between(7_000, 9_000);
+        self.add(0, seeds[0], Action::Init { expect: seeds.len(), despite_silence });
+        self.add(4_000, seeds[0], Action::Start);
     }
 
     fn add_faults(&mut self) {
@@ -329,6 +405,9 @@ mod tests {
             "is being dialled",
             "gets its current store back",
             "exits: Unusable",
+            "its seeds belong to different clusters",
+            "refused a bootstrap request: no seed has a cluster",
+            "refused a bootstrap request: seed 192.0.2.2:7400 is up",
         ];
         for scenario in (0..3_000).map(Scenario::draw).filter(|it| !it.deployment.is_empty()) {
             let deployment =

@@ -38,6 +38,7 @@ impl Deployment {
         if !self.are_linked(from, to) {
             return (Answer::Silent("timed out".to_owned()), TIMEOUT_US);
         }
+        let is_survey = matches!(question, Question::Probe { is_survey: true, .. });
         let answer = match self.cluster_served_by(to) {
             Some(cluster) => {
                 self.note_answer(from, task, to, &question);
@@ -47,6 +48,8 @@ impl Deployment {
         };
         if let Answer::Identity(_) = answer {
             self.note_identity(from, task, to);
+        } else if is_survey && let Answer::Refused(_) = answer {
+            self.note_refused_survey(from, task, to);
         }
         (answer, self.delay_us(from, to))
     }
@@ -60,13 +63,14 @@ impl Deployment {
             }
             Question::Roster(_) | Question::Stage { .. } => Caller::Client,
         };
+        let reject = if let Caller::Prober { .. } = caller { Answer::Refused } else { failed };
         Some(match self.call(machine, caller)? {
             Reply::Waiting(node) => Answer::Waits(node),
             Reply::Identity(_, response) => Answer::Identity(response),
             Reply::NoCluster { .. }
             | Reply::InvalidLayout(_)
             | Reply::HasCluster { .. }
-            | Reply::NotServing(_) => failed("it does not serve".to_owned()),
+            | Reply::NotServing(_) => reject("it does not serve".to_owned()),
         })
     }
 

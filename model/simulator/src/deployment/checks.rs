@@ -22,6 +22,8 @@ const PATIENCE_US: u64 = 200_000_000;
 const POLL_US: u64 = 1_000_000;
 /// The number of consecutive checks that must pass, because nodes still find each other at first.
 const STEADY_POLLS: u32 = 5;
+/// The time for which `init --if-needed` waits for a member to dial its node.
+const CALLER_WAIT_US: u64 = 7_000_000;
 
 /// Ghost state: what a node could know during one start.
 #[derive(Debug, Default)]
@@ -34,14 +36,17 @@ pub(super) struct Witness {
     clusters: BTreeSet<(ClusterId, String)>,
     /// The clusters that have answered its probes at its seeds' addresses since the last lookup.
     last_seed_clusters: BTreeSet<ClusterId>,
-    /// A cluster that has answered its survey since the last lookup.
+    /// A cluster whose node has answered or refused its survey since the last lookup.
     surveyed: Option<ClusterId>,
     /// The views that the serving nodes had, each with the nodes that had it.
     views: BTreeMap<(ClusterId, ViewId), (Arc<View>, BTreeSet<NodeId>)>,
     /// The peers at known addresses that have seen more than its rolled-back store has.
     informed: Vec<usize>,
-    /// The time of each `init` without `--despite-silence`, by its call.
-    careful_inits: BTreeMap<u64, u64>,
+    /// The address of each member that has dialled it, and the time of the last dial.
+    dials: BTreeMap<String, u64>,
+    /// Each `init` without `--despite-silence`, by its call: its time, and the addresses of the
+    /// members that had just dialled.
+    careful_inits: BTreeMap<u64, (u64, BTreeSet<String>)>,
 }
 
 /// Ghost state: a cluster that an `init` without `--despite-silence` has created.
@@ -56,10 +61,13 @@ pub(super) struct Bootstrap {
 
 impl Witness {
     pub(super) fn note_call(&mut self, call: u64, caller: &Caller, now_us: u64) {
-        if let Caller::Init { cluster, .. } = caller
+        if let Caller::Member { address, .. } = caller {
+            self.dials.insert(address.clone(), now_us);
+        } else if let Caller::Init { cluster, .. } = caller
             && !cluster.despite_silence
         {
-            self.careful_inits.insert(call, now_us);
+            self.dials.retain(|_, dialled_us| now_us - *dialled_us <= CALLER_WAIT_US);
+            self.careful_inits.insert(call, (now_us, self.dials.keys().cloned().collect()));
         }
     }
 
@@ -126,6 +134,14 @@ impl Deployment {
         }
     }
 
+    /// Records that the starting node on `to` has refused a survey.
+    pub(super) fn note_refused_survey(&mut self, from: usize, task: u64, to: usize) {
+        let cluster = self.machines[&to].store.cluster();
+        if let Some(starting) = self.starting(from).filter(|it| it.task == task) {
+            starting.witness.surveyed = cluster.or(starting.witness.surveyed);
+        }
+    }
+
     /// Records that the node on `to`, which may be starting too, has answered an identity query.
     pub(super) fn note_identity(&mut self, from: usize, task: u64, to: usize) {
         if self.has_seen_more(to, from)
@@ -155,10 +171,12 @@ impl Deployment {
                     let what = format!("creates {cluster}, although it knows of {other}");
                     return self.violate(machine, Property::InitsMakeOneCluster, &what);
                 }
-                let Some(&called_us) = witness.careful_inits.get(call) else { return };
+                let Some(&(called_us, ref callers)) = witness.careful_inits.get(call) else {
+                    return;
+                };
                 let seed_addresses = witness.last_seed_addresses.clone();
                 let new = Bootstrap { cluster: *cluster, machine, called_us, seed_addresses };
-                let checked = self.check_bootstrap(&new);
+                let checked = self.check_bootstrap(&new, callers);
                 self.bootstraps.push(new);
                 (Property::InitsMakeOneCluster, checked)
             }
@@ -182,16 +200,19 @@ impl Deployment {
         }
     }
 
-    /// Checks that no seed has a cluster, and that no concurrent `init` has created one. A seed
-    /// tells of the other `init` only while it remembers that node, and until it restarts.
-    fn check_bootstrap(&self, new: &Bootstrap) -> Result<(), String> {
+    /// Checks that no seed or caller has a cluster, and that no concurrent `init` has created one.
+    /// A seed tells of the other `init` only while it remembers that node, and until it restarts.
+    fn check_bootstrap(&self, new: &Bootstrap, callers: &BTreeSet<String>) -> Result<(), String> {
         let cluster = new.cluster;
-        for address in &new.seed_addresses {
-            if let Some(seed) = self.listener(address).map(|seed| &self.machines[&seed])
-                && let Some((other, bound_us)) = seed.store.bound
-                && seed.placed_us.max(bound_us) < new.called_us
+        for address in new.seed_addresses.union(callers) {
+            if let Some(peer) = self.listener(address).map(|peer| &self.machines[&peer])
+                && let Some((other, bound_us)) = peer.store.bound
+                && peer.placed_us.max(bound_us) < new.called_us
             {
-                return Err(format!("creates {cluster}, although its seed {address} has {other}"));
+                let role = if new.seed_addresses.contains(address) { "seed" } else { "caller" };
+                return Err(format!(
+                    "creates {cluster}, although its {role} {address} has {other}"
+                ));
             }
         }
 
@@ -285,7 +306,11 @@ impl Deployment {
             (None, None) if self.clusters_of(&self.serving_seeds(machine)).len() > 1 => {
                 vec![Advice::KeepSeedsOfOneCluster]
             }
-            (None, None) => vec![Advice::AddSeedOrInit(address.clone()), Advice::AddSeedOfCaller],
+            (None, None) => vec![
+                Advice::AddSeedOrInit(address.clone()),
+                Advice::AddSeedOfCaller,
+                Advice::AddSeedOrRepair,
+            ],
             (Some(Damage::RolledBack(_)), _) if seeds.is_empty() => {
                 vec![Advice::ReplaceOrAcceptRollback]
             }
@@ -363,10 +388,13 @@ impl Deployment {
 
     /// Whether a node with a damaged store reaches a member, and all other members could agree.
     fn can_be_replaced(&self, machine: usize, cluster: ClusterId) -> bool {
-        let Machine { store, .. } = &self.machines[&machine];
+        let Machine { name, store, .. } = &self.machines[&machine];
         let Some(view) = self.clusters[&cluster].newest_view() else { return false };
         let reached = self.reached_by_damaged(machine);
-        let is_recognizable = self.clusters_of(&reached).len() == 1 && view.is_member(store.node);
+        let mut members = view.layouts().flat_map(|layout| layout.members());
+        let has_namesake = members.any(|member| member.name == *name && member.id != store.node);
+        let is_recognizable =
+            self.clusters_of(&reached).len() == 1 && view.is_member(store.node) && !has_namesake;
         if matches!(store.damage, Some(Damage::Identity)) && !is_recognizable {
             return false;
         }

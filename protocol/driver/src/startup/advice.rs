@@ -16,6 +16,8 @@ pub enum Advice {
     AddSeedOrInit(Arc<str>),
     /// For an empty store that only its callers have a cluster for.
     AddSeedOfCaller,
+    /// For an empty store that has found no cluster, and a node that rejects its probes.
+    AddSeedOrRepair,
     /// For a successor that has found no node of the cluster to which it is pinned.
     AddSeedOf(ClusterId),
     /// For an empty store whose seeds belong to different clusters.
@@ -43,6 +45,9 @@ impl fmt::Display for Advice {
             Self::AddSeedOfCaller => f.write_str(
                 "To rejoin that cluster, add one of its members as --seed, and for a new cluster, \
                  use another address or stop that cluster's nodes",
+            ),
+            Self::AddSeedOrRepair => f.write_str(
+                "If a node keeps rejecting probes, see its log, or add a running member as --seed",
             ),
             Self::AddSeedOf(cluster) => write!(
                 f,

@@ -240,10 +240,15 @@ impl Probes {
 
     /// Returns what an operator can do for `me`, if these results make it join no cluster.
     pub(super) fn advice(&self, me: &Member) -> Option<Advice> {
-        if self.bootstrap_objection(true).is_none() {
-            return Some(Advice::AddSeedOrInit(me.address.clone()));
+        if let Some((_, advice)) = self.conflict() {
+            Some(advice)
+        } else if self.0.iter().any(|(_, result)| matches!(result, ProbeResult::Refused(_))) {
+            Some(Advice::AddSeedOrRepair)
+        } else if self.bootstrap_objection(true).is_none() {
+            Some(Advice::AddSeedOrInit(me.address.clone()))
+        } else {
+            None
         }
-        self.conflict().map(|(_, advice)| advice)
     }
 
     /// Describes the clusters among which only an operator can choose: several that the seeds
@@ -426,6 +431,12 @@ mod tests {
                 assert!(message.contains(part), "{part} is missing in: {message}");
             }
         }
+    }
+
+    #[test]
+    fn node_whose_seed_rejects_it_advises_another_seed_and_not_init() {
+        let probes = probes(&[waiting(), ProbeResult::Refused("too old".into())]);
+        assert_eq!(probes.advice(&me()), Some(Advice::AddSeedOrRepair));
     }
 
     #[test]
