@@ -25,6 +25,8 @@ pub enum Budget {
     Retry,
     /// A client's deadline passes.
     Deadline,
+    /// A client stops waiting for a read, which its node then cancels.
+    Abandon,
     /// An owner stays silent until a fallback is asked, a forwarded request is given up, or a
     /// barrier's pass asks again.
     ReplicaTimeout,
@@ -54,7 +56,7 @@ pub struct Budgets([u8; Budget::ALL.len()]);
 
 impl Budget {
     /// All of them.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Crash,
         Self::Wipe,
         Self::Rollback,
@@ -65,6 +67,7 @@ impl Budget {
         Self::Suspect,
         Self::Retry,
         Self::Deadline,
+        Self::Abandon,
         Self::ReplicaTimeout,
         Self::Handoff,
         Self::CatchUp,
@@ -98,6 +101,7 @@ impl Budget {
             Self::Suspect => "suspect",
             Self::Retry => "retry",
             Self::Deadline => "deadline",
+            Self::Abandon => "abandon",
             Self::ReplicaTimeout => "replica-timeout",
             Self::Handoff => "handoff",
             Self::CatchUp => "catch-up",

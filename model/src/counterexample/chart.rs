@@ -53,6 +53,7 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
             Action::Decree(_) => put(format!("<text x='6' y='{}'>{label}</text>", y - 7)),
             Action::Invoke { at, .. }
             | Action::Retry { at, .. }
+            | Action::Abandon { at, .. }
             | Action::Sync(at)
             | Action::Bump(at)
             | Action::Reap(at)

@@ -143,6 +143,10 @@ pub(super) fn headline(world: &World, action: Action) -> String {
         Action::Retry { client, at } => {
             format!("client {} retries at {}", client + 1, node_name(at))
         }
+        Action::Abandon { at, number } => {
+            let op = request_of(world, action, at.into(), number.into()).expect("it is pending");
+            format!("client {} abandons {op} at {}", op.client + 1, node_name(at))
+        }
         Action::Deliver(index) => packet(world, index, "receives"),
         Action::Duplicate(index) => packet(world, index, "receives a duplicate of"),
         Action::Drop(index) => packet(world, index, "never receives"),

@@ -103,6 +103,13 @@ pub enum Action {
         /// The number of the key.
         key: u8,
     },
+    /// A client stops waiting for a read.
+    Abandon {
+        /// The node that was asked.
+        at: u8,
+        /// The number of the request at that node.
+        number: u8,
+    },
 }
 
 impl World {
@@ -123,6 +130,7 @@ impl World {
                 format!("c{} asks {}: {}", client + 1, node(at), self.next_request(client))
             }
             Action::Retry { client, at } => format!("c{} retries at {}", client + 1, node(at)),
+            Action::Abandon { at, number } => format!("abandon r{number} at {}", node(at)),
             Action::Deliver(index) => {
                 format!("deliver {}", self.network().name(usize::from(index)))
             }
@@ -176,6 +184,7 @@ impl World {
             }
             Action::Invoke { .. }
             | Action::Retry { .. }
+            | Action::Abandon { .. }
             | Action::Sync(_)
             | Action::Fire(..)
             | Action::Suspect { .. }

@@ -214,6 +214,10 @@ impl World {
                 self.spend(Budget::Retry);
                 self.retry(client, at, observer);
             }
+            Action::Abandon { at, number } => {
+                self.spend(Budget::Abandon);
+                self.abandon(at, number.into(), observer);
+            }
             Action::Deliver(index) => {
                 let packet = self.network.make_mut().take(usize::from(index));
                 self.deliver(packet, observer);

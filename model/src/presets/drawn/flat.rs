@@ -43,7 +43,7 @@ const LIMITS: [(&str, u32, &[usize]); 19] = [
 ];
 
 /// Each fault, and the percentage of presets that allow it.
-const FAULTS: [(Budget, u32); 10] = [
+const FAULTS: [(Budget, u32); 11] = [
     (Budget::Crash, 30),
     (Budget::Corrupt, 40),
     (Budget::Drop, 30),
@@ -52,6 +52,7 @@ const FAULTS: [(Budget, u32); 10] = [
     (Budget::ReplicaTimeout, 35),
     (Budget::Suspect, 30),
     (Budget::Deadline, 15),
+    (Budget::Abandon, 15),
     (Budget::Wipe, 8),
     (Budget::Rollback, 4),
 ];
