@@ -321,9 +321,9 @@ impl Deployment {
     }
 
     /// Checks that a node with `--join` has become a member, if its name is free and all members
-    /// have its view.
+    /// have its view. A leave that is decided together with the join cancels it.
     fn check_joined(&self, machine: usize, cluster: ClusterId) -> Result<(), String> {
-        let Machine { name, joins, .. } = &self.machines[&machine];
+        let Machine { name, joins, store, .. } = &self.machines[&machine];
         let Some(saved) = self.clusters[&cluster].hosts[machine].disk.saved() else {
             return Ok(());
         };
@@ -332,7 +332,7 @@ impl Deployment {
         let is_welcome = members.all(|member| {
             member.name != *name && self.host_in_view(cluster, member.id, view).is_some()
         });
-        if *joins && !saved.was_member && is_welcome {
+        if *joins && !saved.was_member && !store.is_dismissed && is_welcome {
             return Err(format!("has not joined {}, although all its members are up", view.id()));
         }
         Ok(())

@@ -98,6 +98,8 @@ struct Store {
     pinned: Option<ClusterId>,
     /// The id that has been chosen for its successor.
     successor: Option<NodeId>,
+    /// Whether its cluster has accepted a request that its node leave or be removed.
+    is_dismissed: bool,
     snapshot: Option<Snapshot>,
     damage: Option<Damage>,
 }
@@ -355,7 +357,15 @@ impl Deployment {
 
 impl Store {
     fn empty(node: NodeId, pinned: Option<ClusterId>) -> Self {
-        Self { node, bound: None, pinned, successor: None, snapshot: None, damage: None }
+        Self {
+            node,
+            bound: None,
+            pinned,
+            successor: None,
+            is_dismissed: false,
+            snapshot: None,
+            damage: None,
+        }
     }
 
     fn cluster(&self) -> Option<ClusterId> {

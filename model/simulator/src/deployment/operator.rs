@@ -202,7 +202,9 @@ impl Deployment {
         let id = self.new_change_id();
         let hosts = self.hosts;
         let cluster = self.cluster(cluster);
-        if !(0..hosts).any(|host| cluster.stage_change(host, id, change.clone()).is_ok()) {
+        if (0..hosts).any(|host| cluster.stage_change(host, id, change.clone()).is_ok()) {
+            self.machine(machine).store.is_dismissed = true;
+        } else {
             self.note(machine, "stays, because no node accepts the change");
         }
     }
