@@ -267,3 +267,27 @@ fn only_a_node_that_is_no_successor_takes_up_init() {
         );
     }
 }
+
+#[test]
+fn node_ignores_a_cluster_that_takes_its_seeds_address_after_the_probe() {
+    let me = first_layout::tests::waiting(1, None);
+    let mut node = Node::new(replaceable(), StoreState::Empty { me, pinned: None });
+    let address = || "host2:7400".to_owned();
+    let caller = Caller::Member {
+        cluster: CLUSTER,
+        node: NodeId(2),
+        address: address(),
+        asks_identity: false,
+    };
+    for input in [
+        Input::Begin,
+        Input::Call { call: 1, caller },
+        Input::Resolved(vec![Lookup { name: SEED.to_owned(), found: Ok(vec![address()]) }]),
+        Input::Answers(vec![(address(), Answer::Serves { cluster: CLUSTER, node: NodeId(2) })]),
+    ] {
+        node.startup.step(node.now, input, &mut Vec::new());
+    }
+    let other = Roster { cluster: ClusterId(2), ..roster(Vec::new(), &[]) };
+    let effect = node.step(Input::Answers(vec![(address(), Answer::Roster(other))]));
+    assert_matches!(effect, Effect::Decide(Decision::Bind { cluster: CLUSTER, .. }));
+}
