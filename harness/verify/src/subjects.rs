@@ -20,6 +20,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
         &[
             "driver/src",
             "driver/src/commit",
+            "driver/src/control",
             "driver/src/engine",
             "driver/src/shard",
             "driver/src/shard/prefetch",

@@ -1,11 +1,8 @@
-//! Dialer: keeps the transport connected to the nodes in membership's [`Contacts`].
+//! Dialer: keeps the transport connected to the peers that the driver chooses.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use cartwheel_protocol::{
-    id::NodeId,
-    membership::{Contacts, Stamped},
-};
+use cartwheel_protocol::{id::NodeId, membership::Stamped};
 use metrics::{Counter, counter};
 use tokio::runtime::Handle;
 
@@ -16,7 +13,6 @@ use crate::{
 
 /// Connections to other nodes.
 pub(crate) struct Dialer {
-    pub(super) contacts: Contacts,
     pub(super) transport: Arc<TcpPeers>,
     /// Runtime of the transport's tasks.
     runtime: Handle,
@@ -27,9 +23,8 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// Must be called within the tokio runtime that will run the connections.
-    pub(crate) fn new(me: NodeId, transport: Arc<TcpPeers>) -> Self {
+    pub(crate) fn new(transport: Arc<TcpPeers>) -> Self {
         Self {
-            contacts: Contacts::new(me),
             transport,
             runtime: Handle::current(),
             sent: counter!("cartwheel_gossip_sent_total"),
@@ -47,11 +42,9 @@ impl Dialer {
         }
     }
 
-    /// Updates the transport's peer set, using the addresses in `known`.
-    pub(crate) fn dial(&mut self, known: BTreeMap<NodeId, Arc<str>>) {
-        if let Some(all) = self.contacts.dial(known) {
-            let _within = self.runtime.enter();
-            self.transport.set_peers(all.iter().map(|(node, address)| (*node, address.clone())));
-        }
+    /// Replaces the transport's peer set.
+    pub(crate) fn set_peers(&self, peers: &BTreeMap<NodeId, Arc<str>>) {
+        let _within = self.runtime.enter();
+        self.transport.set_peers(peers.clone());
     }
 }

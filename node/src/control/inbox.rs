@@ -9,7 +9,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_driver::startup::Meeting;
 use cartwheel_protocol::{
     Report,
     id::{AddId, NodeId},
@@ -51,8 +50,10 @@ pub(crate) enum ControlEvent {
     Newer,
     /// A peer has connected and announced its incarnation and address.
     Greeted(LastSeenIncarnation),
-    /// A probe of the seeds has found a node, or a lookup has lost an address.
-    Met(Meeting),
+    /// A probe has found this node at the address of a seed.
+    Seed(LastSeenIncarnation),
+    /// No seed has this address any longer.
+    SeedGone(Arc<str>),
     /// A peer refused this node because it has seen an incarnation that the local store lacks.
     Displaced(LastSeenIncarnation),
     /// Request for the members and their state.
@@ -234,7 +235,8 @@ impl ControlReceiver {
             | ControlEvent::Newer
             | ControlEvent::Greeted(_)
             | ControlEvent::Join(_)
-            | ControlEvent::Met(_)
+            | ControlEvent::Seed(_)
+            | ControlEvent::SeedGone(_)
             | ControlEvent::Displaced(_)
             | ControlEvent::Durable
             | ControlEvent::SaveIncarnations

@@ -3,13 +3,15 @@
 use std::fmt::Display;
 
 use cartwheel_protocol::{
+    id::NodeId,
     membership::{Evidence, Row},
-    view::View,
+    view::{Epoch, View},
 };
+use metrics::counter;
 
-use super::Control;
+use super::io::ControlIo;
 
-impl Control {
+impl ControlIo {
     /// Formats `text`, and adds the name of each node whose id it has.
     pub(super) fn named(&self, text: impl Display) -> String {
         with_names(text.to_string(), self.parts.membership.rows())
@@ -26,6 +28,21 @@ impl Control {
             tracing::info!(view = %id, "changing to {next}: {changes}");
         } else {
             tracing::info!(view = %id, "{} is in effect", view.layout());
+        }
+    }
+
+    /// Records that a peer computed a different layout from the same decree. Every gossip message
+    /// repeats the conflict, so it is logged once per peer and epoch.
+    pub(super) fn log_disagreement(&mut self, node: NodeId, epoch: Epoch) {
+        counter!("cartwheel_layout_disagreements_total").increment(1);
+        if self.disagreeing.insert(node, epoch) != Some(epoch) {
+            tracing::error!(
+                peer = self.named(node),
+                layout = epoch.layout,
+                decree = epoch.decree,
+                "the peer has a different layout with the same number: the two binaries lay out \
+                 a cluster differently; run one version, and replace one of the nodes by a new one"
+            );
         }
     }
 
@@ -62,8 +79,6 @@ fn with_names<'a>(text: String, rows: impl Iterator<Item = &'a Row>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::id::NodeId;
-
     use super::*;
 
     #[test]

@@ -67,7 +67,11 @@ async fn probe_seed(
 ) -> Vec<NodeId> {
     let lookup = look_up(seed.to_owned()).await;
     let (addresses, gone) = watch.lock().resolved(lookup);
-    gone.into_iter().for_each(|gone| control.notify(ControlEvent::Met(gone)));
+    for gone in gone {
+        if let Meeting::SeedGone(address) = gone {
+            control.notify(ControlEvent::SeedGone(address));
+        }
+    }
 
     let mut found = Vec::new();
     let mut errors = Vec::new();
@@ -100,7 +104,7 @@ async fn probe(
     match identify(address, identity).await {
         Ok(Welcome { node, run, .. }) => {
             let seen = LastSeenIncarnation { node, run, address: address.into() };
-            control.notify(ControlEvent::Met(Meeting::Seed(seen)));
+            control.notify(ControlEvent::Seed(seen));
             Ok(node)
         }
         Err(closed) => {

@@ -139,7 +139,7 @@ impl Threads {
             receiver,
             writer: shards.take_writer().unwrap(),
             router: router.clone(),
-            dialer: Dialer::new(me, peers.clone()),
+            dialer: Dialer::new(peers.clone()),
             snapshot: publisher,
             shards: shards.statuses(),
             reaping: Reaping::new(shards.statuses(), None, None),

@@ -4,7 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cartwheel_driver::storage::{MEMBERSHIP, encode_membership};
+use cartwheel_driver::{
+    commit::Write,
+    control::PEER_INCARNATIONS,
+    storage::{MEMBERSHIP, encode_membership},
+};
 use cartwheel_protocol::{
     format::{self, DecodeError},
     membership::{LastSeenIncarnation, PersistentState},
@@ -14,8 +18,6 @@ use crate::engine::{Batch, Engine, EngineError, checksum};
 
 /// Key of this store's incarnations.
 const OWN_INCARNATIONS: &[u8] = &[2];
-/// Key of the last seen incarnations of other nodes.
-const PEER_INCARNATIONS: &[u8] = &[3];
 /// Key of the time at which the next scheduled reap is due.
 const REAP_DUE: &[u8] = &[3, 0];
 /// Key of the time of the last complete reap run.
@@ -86,14 +88,6 @@ pub(crate) fn write_own_incarnations(
     engine.commit(batch)
 }
 
-/// Returns the engine write that persists the last seen incarnations of other nodes.
-pub(crate) fn write_peer_incarnations(
-    incarnations: &[LastSeenIncarnation],
-) -> (Bytes, Option<Bytes>) {
-    let sealed = checksum::seal(PEER_INCARNATIONS, &format::encode_incarnations(incarnations));
-    (Bytes::from_static(PEER_INCARNATIONS), Some(sealed))
-}
-
 /// A persisted time of garbage collection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReapTime {
@@ -131,9 +125,9 @@ pub(crate) fn read_reap_time(
 }
 
 /// Returns the engine write that persists a Unix time.
-pub(crate) fn write_reap_time(which: ReapTime, time: Duration) -> (Bytes, Option<Bytes>) {
+pub(crate) fn write_reap_time(which: ReapTime, time: Duration) -> Write {
     let sealed = checksum::seal(which.key(), &time.as_secs().to_be_bytes());
-    (Bytes::from_static(which.key()), Some(sealed))
+    Write::new(Bytes::from_static(which.key()), Some(sealed))
 }
 
 fn read_incarnations(

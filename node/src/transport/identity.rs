@@ -3,21 +3,19 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU8, AtomicU64, Ordering},
+    atomic::{AtomicU8, Ordering},
 };
 
+use cartwheel_driver::control::Incarnations;
 use cartwheel_protocol::{
     id::{ClusterId, NodeId},
-    membership::{
-        IdentityResponse, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, Run,
-    },
+    membership::{IdentityResponse, LastSeenIncarnation},
     wire_version::Formats,
 };
 use cartwheel_rpc::{
     handshake::{Hello, HelloResponse, Kind},
     tls::Tls,
 };
-use parking_lot::RwLock;
 
 /// The identity that a node presents in handshakes.
 #[derive(Clone, Debug)]
@@ -74,69 +72,5 @@ impl Identity {
             self.cluster,
             IdentityResponse { from, waits: false, knows: self.incarnations.last(of) },
         )
-    }
-}
-
-/// This node's incarnation history, and the last seen incarnation of each peer.
-#[derive(Debug, Default)]
-pub(crate) struct Incarnations {
-    /// The incarnations of this node's store, including the current one.
-    past: IncarnationHistory,
-    /// The durable commit count that is announced to peers.
-    commits: AtomicU64,
-    known: RwLock<LastSeenIncarnations>,
-}
-
-impl Incarnations {
-    pub(crate) fn new(past: IncarnationHistory, known: LastSeenIncarnations) -> Self {
-        let commits = AtomicU64::new(past.last().commits);
-        Self { past, commits, known: RwLock::new(known) }
-    }
-
-    /// Returns the store's incarnation history with the current commit count.
-    pub(crate) fn history(&self) -> IncarnationHistory {
-        self.past.with_commits(self.commits.load(Ordering::Relaxed))
-    }
-
-    /// Returns whether the store's history now includes `known` and all of its commits.
-    pub(crate) fn holds(&self, known: &Run) -> bool {
-        self.history().holds(known)
-    }
-
-    /// Updates the durable commit count. Must be called before the count is gossiped.
-    pub(crate) fn set_commits(&self, commits: u64) {
-        self.commits.fetch_max(commits, Ordering::Relaxed);
-    }
-
-    /// Returns the last seen incarnation of a peer.
-    pub(crate) fn last(&self, node: NodeId) -> Option<LastSeenIncarnation> {
-        self.known.read().last(node).cloned()
-    }
-
-    /// Returns the last seen incarnations of all peers.
-    pub(crate) fn known(&self) -> Vec<LastSeenIncarnation> {
-        self.known.read().iter().cloned().collect()
-    }
-
-    /// Records incarnations learned from gossip.
-    pub(crate) fn learn(&self, gossiped: impl Iterator<Item = LastSeenIncarnation>) {
-        let mut known = self.known.write();
-        gossiped.for_each(|last_seen| known.learn(last_seen));
-    }
-
-    /// Records the incarnation of a connecting peer. Fails with the last seen incarnation if the
-    /// peer's history lacks it.
-    pub(crate) fn admit(
-        &self,
-        node: NodeId,
-        address: &str,
-        past: &IncarnationHistory,
-    ) -> Result<(), LastSeenIncarnation> {
-        self.known.write().take(node, address, past)
-    }
-
-    /// Returns whether a newer incarnation of `node` has been seen.
-    pub(crate) fn is_outdated(&self, node: NodeId, run: &Run) -> bool {
-        self.known.read().is_outdated(node, run)
     }
 }

@@ -29,6 +29,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub(crate) use cartwheel_driver::control::Incarnations;
 use cartwheel_protocol::{Message, format, id::NodeId, membership::Stamped};
 use cartwheel_rpc::{
     connect::{ConnectionError, timed_dial},
@@ -45,11 +46,7 @@ use tokio::{
     time,
 };
 
-pub(crate) use self::{
-    chunks::Assembler,
-    identity::{Identity, Incarnations},
-    limits::Limits,
-};
+pub(crate) use self::{chunks::Assembler, identity::Identity, limits::Limits};
 use self::{feed::feed, link::Link};
 use crate::sync::{Gate, lend::lend};
 

@@ -1,4 +1,4 @@
-//! The driver: the code between one replica of the protocol core and its node's I/O.
+//! The driver: the code between the state machines of the protocol core and a node's I/O.
 //!
 //! It has no threads, clocks, sockets or files, so the node and the simulator both run it. A write
 //! passes through these modules, each of which imports only those below it:
@@ -13,7 +13,8 @@
 //! The caller supplies the rest through three traits: [`shard::Io`] has the clock, the inbox and
 //! all outputs, [`engine::Reader`] reads committed values, and [`engine::Tree`] is the disk.
 //!
-//! [`startup`] stands beside them. It decides which cluster a node belongs to before it serves.
+//! Two modules stand beside them: [`startup`] decides which cluster a node belongs to before it
+//! serves, and [`control`] runs its membership from then on.
 //!
 //! Rule R4 states what the driver must do, and `cargo verify` checks a change of it. Put a new size
 //! or threshold into [`Limits`], so that the simulator can draw a small one.
@@ -29,6 +30,7 @@ macro_rules! mutant {
 }
 
 pub mod commit;
+pub mod control;
 pub mod engine;
 mod limits;
 pub mod shard;

@@ -7,19 +7,17 @@ use std::{
     sync::Arc,
 };
 
+use cartwheel_driver::control::staging::{self, Plan, Refusal};
 use cartwheel_protocol::{
     bucket::Bucket,
     id::NodeId,
-    membership::{self, Disposition, Membership, Staged, StagedChange, bootstrap::DEFAULT_ZONE},
+    membership::{Disposition, Membership, Staged, StagedChange, bootstrap::DEFAULT_ZONE},
     ring::{Command, LayoutError},
     view::View,
 };
-use cartwheel_rpc::members::{ChangePreview, DiskError, NewChange, StageError, Standing};
+use cartwheel_rpc::members::{ChangePreview, DiskError, NewChange, StageError};
 
-use super::{
-    Snapshot,
-    capacity::{Movement, Survey, final_layout, only_warns},
-};
+use super::capacity::{Movement, Survey, final_layout, only_warns};
 
 /// The outcome of a check that did not refuse the changes.
 #[derive(Debug)]
@@ -42,46 +40,18 @@ pub(super) fn check(
     only_plan: bool,
     survey: Option<&Survey>,
 ) -> Result<Checked, StageError> {
-    let view = membership.view().ok_or(StageError::NoView)?;
-    if matches!(Snapshot::new(me, membership).standing, Standing::Removed) {
-        return Err(StageError::Removed);
-    }
-
-    let base = view.layout().number();
-    let mut new = Vec::with_capacity(changes.len());
-    for change in changes {
-        check_fields(change).map_err(StageError::Invalid)?;
-        new.push(Staged { id: change.id, base, change: change.change.clone() });
-    }
-    if let Some(why) = new.iter().find_map(|staged| replaces_by_member(view, staged)) {
-        return Err(StageError::Invalid(why));
-    }
-
-    // The new changes are judged together with those that are already staged.
-    let known: Vec<Staged> = membership.staged().cloned().collect();
-    let fresh = new.iter().filter(|new| known.iter().all(|known| known.id != new.id));
-    let all: Vec<Staged> = known.iter().chain(fresh).cloned().collect();
-    if all.len() > Staged::MAX {
-        return Err(StageError::Full(Staged::MAX as u32));
-    }
-    let effect = membership.preview(&all).ok_or(StageError::NoView)?;
-    let mut preview = preview(membership, &new, &all, &effect)?;
-
-    let living = new.iter().find_map(|new| membership.live_owner_declared_lost(&new.change));
-    if let Some(node) = living {
-        let why = format!(
-            "{node} is not suspected, so its loss cannot be accepted: strict reads that it answers \
-             could be stale; stop it first and wait until `cartwheel member list` shows it as \
-             suspected, or leave --accept-loss out"
-        );
-        return Err(StageError::Refused { why, preview: Box::new(preview) });
-    }
-
+    changes.iter().try_for_each(check_fields).map_err(StageError::Invalid)?;
+    let with_ids = changes.iter().map(|change| (change.id, change.change.clone()));
+    let Plan { new, preview: effect, .. } =
+        staging::check(me, membership, with_ids).map_err(|refusal| explain(membership, refusal))?;
+    let mut preview = ChangePreview::new(&effect);
     if !only_plan && changes.iter().all(|change| change.skips_disk_check) {
         return Ok(Checked::Allowed { staged: new, preview });
     }
 
     // A survey of the disks is needed only if the new changes move data to some node.
+    let view = membership.view().ok_or(StageError::NoView)?;
+    let known: Vec<Staged> = membership.staged().cloned().collect();
     let before = final_layout(view, &membership.preview(&known).ok_or(StageError::NoView)?);
     let movement = Movement::new(view, before, final_layout(view, &effect));
     let Some(survey) = survey else {
@@ -129,24 +99,33 @@ fn check_fields(change: &NewChange) -> Result<(), String> {
     change.check()
 }
 
-/// Converts the `preview` of `all` changes. Fails if one of the `new` ones is refused or blocked.
-fn preview(
-    membership: &Membership,
-    new: &[Staged],
-    all: &[Staged],
-    preview: &membership::ChangePreview,
-) -> Result<ChangePreview, StageError> {
-    let is_new = |staged: &Staged| new.iter().any(|new| new.id == staged.id);
-    for (staged, disposition) in &preview.dispositions {
-        if is_new(staged) && matches!(disposition, Disposition::NeedsUpgrade(_)) {
-            return Err(StageError::NeedsUpgrade(format!("the change {disposition}")));
+/// Converts the driver's refusal into the operator's error.
+fn explain(membership: &Membership, refusal: Refusal) -> StageError {
+    match refusal {
+        Refusal::NoView => StageError::NoView,
+        Refusal::Removed => StageError::Removed,
+        Refusal::ReplacementIsMember(name) => StageError::Invalid(format!(
+            "{name} is a member already: the replacement must be a new node"
+        )),
+        Refusal::Full => StageError::Full(Staged::MAX as u32),
+        Refusal::NeedsUpgrade(why) => StageError::NeedsUpgrade(format!("the change {why}")),
+        Refusal::Rejected(index, plan) => explain_rejection(membership, index, &plan),
+        Refusal::OwnerIsAlive(node, plan) => {
+            let why = format!(
+                "{node} is not suspected, so its loss cannot be accepted: strict reads that it \
+                 answers could be stale; stop it first and wait until `cartwheel member list` \
+                 shows it as suspected, or leave --accept-loss out"
+            );
+            StageError::Refused { why, preview: Box::new(ChangePreview::new(&plan.preview)) }
         }
     }
-    let refused = preview.dispositions.iter().find(|(staged, disposition)| {
-        is_new(staged) && matches!(disposition, Disposition::Refused(_) | Disposition::Blocked(_))
-    });
+}
+
+/// Explains why the change at `index` of the plan's dispositions is refused or blocked.
+fn explain_rejection(membership: &Membership, index: usize, plan: &Plan) -> StageError {
+    let Plan { all, preview, .. } = plan;
+    let (staged, disposition) = &preview.dispositions[index];
     let mut shown = ChangePreview::new(preview);
-    let Some((staged, disposition)) = refused else { return Ok(shown) };
     let accepting: Vec<Staged> =
         all.iter().map(|staged| with_loss_accepted(staged, &preview.dispositions)).collect();
     if let Some(would) = membership.preview(&accepting) {
@@ -157,7 +136,7 @@ fn preview(
     if let Some(join) = membership.view().and_then(|view| join_in_progress(view, staged)) {
         why += &format!("; it is still joining, so run `cartwheel member withdraw {join:032x}`");
     }
-    Err(StageError::Refused { why, preview: Box::new(shown) })
+    StageError::Refused { why, preview: Box::new(shown) }
 }
 
 /// Returns an error message if this node's staged join would add the default zone to the cluster.
@@ -199,17 +178,6 @@ fn needs_accepted_loss(disposition: &Disposition) -> bool {
         disposition,
         Disposition::Blocked(_) | Disposition::Refused(ZonesLost { .. } | ZoneQuorum { .. })
     )
-}
-
-/// Returns an error message if `staged` replaces a member with an existing member. The layout would
-/// silently treat that as a no-op.
-fn replaces_by_member(view: &View, staged: &Staged) -> Option<String> {
-    let StagedChange::Change { command: Command::Replace { old, new }, .. } = &staged.change else {
-        return None;
-    };
-    let layout = view.layout();
-    let both = layout.member(*old).is_some() && layout.member(new.id).is_some();
-    both.then(|| format!("{} is a member already: the replacement must be a new node", new.name))
 }
 
 /// Returns `staged` with `accept_loss` set if a dead owner or the loss of a zone blocks it, so that

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use cartwheel_driver::storage::engine_key;
+use cartwheel_driver::{control::write_peer_incarnations, storage::engine_key};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::{Incarnation, Zone},
@@ -19,7 +19,7 @@ use crate::{
     store::{
         StoreId,
         identity::write_identity,
-        metadata::{write_membership, write_own_incarnations, write_peer_incarnations},
+        metadata::{write_membership, write_own_incarnations},
     },
 };
 
@@ -250,7 +250,8 @@ fn rollback_is_detected_from_an_incarnation_that_a_peer_has_seen() {
         let data = dir.path().join(name);
         let engine = empty_store(&data, EngineKind::Fjall, &Options::default());
         write_own_incarnations(engine.as_ref(), &[run(own)]).expect("it is written");
-        commit(engine.as_ref(), write_peer_incarnations(&[run(known)]));
+        let write = write_peer_incarnations(&[run(known)]);
+        commit(engine.as_ref(), (write.key, write.value));
         drop(engine);
         Salvage::open(&data, &data.with_extension("copy")).expect("it opens")
     };
