@@ -10,13 +10,16 @@ use std::{
 use bytes::Bytes;
 use cartwheel_driver::{
     commit::{self, Commit, ShardId},
+    control::PEER_INCARNATIONS,
+    engine::{Reader, checksum},
     storage::{self, Loaded, ShardStorage, encode_membership},
 };
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
+    format::decode_incarnations,
     id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
-    membership::{IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, PersistentState},
+    membership::{IncarnationHistory, LastSeenIncarnations, PersistentState, Run},
     record::{Record, Storage, Stored},
     shard_of,
 };
@@ -28,6 +31,9 @@ use crate::{
 
 /// The writer id of the membership state machine. Shards use their index.
 pub(crate) const MEMBERSHIP: u16 = u16::MAX;
+/// The time within which a peer's commit count must be stored. Guarantees: "Peers record them every
+/// 10 seconds", at the next gossip.
+const SAVE_PEERS_WITHIN_US: u64 = 11_000_000;
 
 /// One node's disk.
 ///
@@ -49,13 +55,15 @@ pub(crate) struct Disk {
     pub(crate) commits: u64,
     /// The store's incarnation history.
     pub(crate) past: IncarnationHistory,
-    /// The last seen incarnations of other nodes.
+    /// The last seen incarnations of other nodes that are durable in the store.
     pub(crate) known: LastSeenIncarnations,
     /// The last process that ran on the store.
     pub(crate) incarnation: Option<Incarnation>,
     /// The latest progress of each peer's store that was reported to this node. Ghost state, which
     /// the checks use instead of `known`.
     pub(crate) peer_progress: BTreeMap<NodeId, Progress>,
+    /// The time by which that progress must be committed, if some is not. Ghost state.
+    pub(crate) peers_due_us: Option<u64>,
 }
 
 /// The latest version of all records, and an undo log of the unsynced writes.
@@ -112,6 +120,7 @@ impl Disk {
     pub(crate) fn open(&mut self) {
         let opened = self.store.open();
         self.note(opened);
+        self.forget_progress();
     }
 
     /// Returns one shard's part of the oracle.
@@ -190,11 +199,29 @@ impl Disk {
         (self.incarnation, self.commits)
     }
 
-    /// Records a peer's reported progress in the ghost state.
-    pub(crate) fn record_progress(&mut self, last_seen: &LastSeenIncarnation) {
-        let peer_progress = self.peer_progress.entry(last_seen.node).or_default();
-        *peer_progress =
-            (Some(last_seen.run.incarnation), last_seen.run.commits).max(*peer_progress);
+    /// Records a peer's reported progress in the ghost state, and when it must be stored.
+    pub(crate) fn record_progress(&mut self, peer: NodeId, run: Run, now_us: u64) {
+        let known = self.peer_progress.entry(peer).or_default();
+        let progress = (Some(run.incarnation), run.commits);
+        if progress > *known {
+            let due_us = now_us + if progress.0 == known.0 { SAVE_PEERS_WITHIN_US } else { 0 };
+            self.peers_due_us = Some(due_us.min(self.peers_due_us.unwrap_or(u64::MAX)));
+            *known = progress;
+        }
+    }
+
+    /// Forgets what a process was told of its peers, but has not made durable.
+    fn forget_progress(&mut self) {
+        self.peer_progress = progress_of(&self.known);
+        self.peers_due_us = None;
+    }
+
+    /// Whether only the peers' incarnations wait for an fsync.
+    pub(crate) fn has_only_peers(&self) -> bool {
+        let is_peers =
+            |commit: &Commit| matches!(&commit.writes[..], [it] if it.key == PEER_INCARNATIONS);
+        self.oracle.tail.iter().all(|write| write.writer == MEMBERSHIP)
+            && self.queued.iter().all(|(_, commit)| is_peers(commit))
     }
 
     /// Whether there are unsynced writes.
@@ -236,6 +263,15 @@ impl Disk {
         let mut marks = Marks::new();
         let committed = self.store.commit(round, &mut marks);
         self.note(committed);
+        if marks.iter().any(|(writer, _)| writer.0 == MEMBERSHIP) {
+            let row = self.store.reader(Duration::ZERO).read(PEER_INCARNATIONS);
+            match row.ok().and_then(|row| decode_peers(row.as_deref())) {
+                Some(known) => self.known = known,
+                None => self.note(Err(
+                    Mismatch::new("cannot read its peers".to_owned()).when("after a commit")
+                )),
+            }
+        }
         marks
     }
 
@@ -286,6 +322,7 @@ impl Disk {
         self.run_round(kept);
         let checked = self.store.crash(lost, self.durable_contents().as_ref(), rng);
         self.note(checked);
+        self.forget_progress();
         lost_steps
     }
 
@@ -329,13 +366,22 @@ impl Disk {
 
     /// Writes the membership state in a step and a commit of its own, and returns that step.
     pub(crate) fn save(&mut self, saved: Arc<PersistentState>) -> u64 {
-        let step = self.begin_step();
         let key = Bytes::from_static(storage::MEMBERSHIP);
-        let writes = vec![commit::Write::new(key, Some(encode_membership(&saved)))];
-        self.queue(Commit { shard: ShardId(MEMBERSHIP), step, writes, dead_bytes: 0 });
+        let write = commit::Write::new(key, Some(encode_membership(&saved)));
+        self.commit_metadata(vec![write], Some(saved))
+    }
 
-        let before = Before::Saved(self.saved.replace(saved));
+    /// Queues a commit of the control thread, which may have a `saved` state. Returns its step.
+    pub(crate) fn commit_metadata(
+        &mut self,
+        writes: Vec<commit::Write>,
+        saved: Option<Arc<PersistentState>>,
+    ) -> u64 {
+        let step = self.begin_step();
+        self.queue(Commit { shard: ShardId(MEMBERSHIP), step, writes, dead_bytes: 0 });
+        let before = Before::Saved(self.saved.clone());
         self.oracle.tail.push_back(Write { step, writer: MEMBERSHIP, before });
+        self.saved = saved.or(self.saved.take());
         step
     }
 
@@ -415,6 +461,18 @@ impl Oracle {
         };
         before.unwrap_or(Stored::Absent)
     }
+}
+
+/// Decodes the row of the peers' incarnations; `None` if it is corrupt.
+pub(crate) fn decode_peers(row: Option<&[u8]>) -> Option<LastSeenIncarnations> {
+    let Some(sealed) = row else { return Some(LastSeenIncarnations::default()) };
+    let bytes = checksum::verify(PEER_INCARNATIONS, sealed).ok()?;
+    Some(decode_incarnations(bytes).ok()?.into_iter().collect())
+}
+
+/// Returns the progress of each of these peers.
+pub(crate) fn progress_of(peers: &LastSeenIncarnations) -> BTreeMap<NodeId, Progress> {
+    peers.iter().map(|peer| (peer.node, (Some(peer.run.incarnation), peer.run.commits))).collect()
 }
 
 impl Storage for ShardDisk<'_> {

@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     Message,
     id::NodeId,
     key::RecordKey,
-    membership::{Evidence, MemberTimer, Stamped},
+    membership::Stamped,
     request::{Request, Response},
 };
 
@@ -17,8 +17,8 @@ pub(crate) enum Event {
     /// A message arrives. It is *stale* if a partition, a pause or the adversary has held it back,
     /// or if it delivers the copies that such a message asked for.
     Envelope { to: usize, from: NodeId, envelope: Envelope, is_stale: bool },
-    /// A membership timer fires, unless it was reset after event number `set`.
-    MemberTimer { of: Run, timer: MemberTimer, set: u64 },
+    /// A control thread wakes up for its timers.
+    MemberTimer { of: Run },
     /// A shard takes a turn, unless one has since been scheduled for another time.
     Turn { of: Run, shard: u16, due_us: u64 },
     /// A shard's prefetch reads its record.
@@ -29,8 +29,8 @@ pub(crate) enum Event {
     Synced { of: Run, step: u64 },
     /// A node tries to connect to a peer.
     Dial { of: Run, node: NodeId },
-    /// A connection has opened or closed.
-    Connection { of: Run, evidence: Evidence },
+    /// A node notices that its connection to a peer has closed.
+    Closed { of: Run, node: NodeId },
     /// A node queries its seeds.
     Seeds { of: Run },
     /// The adversary injects a fault.
@@ -109,10 +109,10 @@ impl Event {
             Self::Turn { of, .. } | Self::Read { of, .. } | Self::Fetched { of, .. } => {
                 (Some(of.host), 2)
             }
-            Self::MemberTimer { of, .. } => (Some(of.host), 3),
+            Self::MemberTimer { of } => (Some(of.host), 3),
             Self::Synced { of, .. } => (Some(of.host), 4),
             Self::Dial { of, .. } => (Some(of.host), 5),
-            Self::Connection { of, .. } => (Some(of.host), 6),
+            Self::Closed { of, .. } => (Some(of.host), 6),
             Self::Seeds { of } => (Some(of.host), 7),
             Self::Request { to, .. } => (Some(*to), 8),
             Self::RequestOutcome { .. } => (None, 9),
@@ -122,8 +122,8 @@ impl Event {
 }
 
 impl Events {
-    /// Adds an event, and returns its number.
-    pub(crate) fn add(&mut self, at_us: u64, event: Event) -> u64 {
+    /// Adds an event.
+    pub(crate) fn add(&mut self, at_us: u64, event: Event) {
         self.added += 1;
         let index = self.free.pop().unwrap_or_else(|| {
             self.slab.push(None);
@@ -132,12 +132,6 @@ impl Events {
         let is_turn = matches!(event, Event::Turn { .. });
         self.slab[index as usize] = Some(event);
         self.queues[usize::from(is_turn)].push(Reverse(Entry { at_us, number: self.added, index }));
-        self.added
-    }
-
-    /// The number that the next event will have.
-    pub(crate) fn next_number(&self) -> u64 {
-        self.added + 1
     }
 
     /// Pops the next event due at or before `until_us`, with its time.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use cartwheel_driver::{
+    control::{Control, Incarnations},
     shard::{self as driver, Usage},
     startup::SeedWatch,
 };
@@ -14,9 +15,7 @@ use cartwheel_protocol::{
     FreeSpace, ReapRun, Replica,
     id::{Incarnation, NodeId},
     key::Partition,
-    membership::{
-        ClusterClock, Contacts, LastSeenIncarnation, MemberSyncToken, MemberTimer, Membership,
-    },
+    membership::{self, ClusterClock, LastSeenIncarnation, Membership},
     ring::{Command, Member},
     shard_of,
     view::{View, ViewId},
@@ -75,17 +74,20 @@ pub(crate) struct Process {
     pub(crate) started_us: u64,
     pub(crate) membership: Membership,
     pub(crate) clock: ClusterClock,
-    pub(crate) member_timers: BTreeMap<MemberTimer, u64>,
-    pub(crate) contacts: Contacts,
+    /// The driver of membership, except during a call, and in a fixture that runs only shards.
+    pub(crate) control: Option<Control>,
+    /// The times of its scheduled wakeups, in microseconds.
+    pub(crate) wakeups_us: BTreeSet<u64>,
+    pub(crate) incarnations: Incarnations,
+    /// The peers that the node dials, with their addresses.
+    pub(crate) peers: BTreeMap<NodeId, Arc<str>>,
     /// The schedule of probes of the seeds, from the first one on.
     pub(crate) seed_watch: Option<SeedWatch>,
     /// The host of each connected peer.
     pub(crate) connected: BTreeMap<NodeId, usize>,
-    /// The peers that the shards have been told are not connected.
-    pub(crate) disconnected: BTreeSet<NodeId>,
+    /// Whether each peer's connection was open when it was last reported to the control thread.
+    pub(crate) reported: BTreeMap<NodeId, bool>,
     pub(crate) shards: Vec<Shard>,
-    /// The sync tokens of membership that wait for an fsync, in step order.
-    pub(crate) member_syncs: VecDeque<(u64, MemberSyncToken)>,
     /// The start of the running fsync, if any.
     pub(crate) syncing_since_us: Option<u64>,
     /// The time by which everything that waited for the last slow fsync has been synced.
@@ -189,9 +191,23 @@ impl Host {
 
     /// Returns the id, incarnation and address that the running node announces.
     pub(crate) fn announcement(&self) -> LastSeenIncarnation {
-        let mut run = self.disk.past.last();
-        run.commits = run.commits.max(self.disk.commits);
+        let run = self.incarnations().history().last();
         LastSeenIncarnation { node: self.id(), run, address: self.member.address.clone() }
+    }
+
+    /// Returns what the running node announces and verifies in handshakes.
+    pub(crate) fn incarnations(&self) -> &Incarnations {
+        &self.process.as_ref().expect("the node runs").incarnations
+    }
+
+    /// Whether gossip and handshakes have the store's durable commit count, and no more.
+    pub(crate) fn announces_its_commits(&self) -> bool {
+        let run = membership::Run { commits: self.disk.commits, ..self.disk.past.last() };
+        let mut rows = self.process.iter().flat_map(|process| process.membership.rows());
+        rows.any(|row| row.node == self.id() && row.run == run)
+            && self.incarnations().history() == self.disk.past.with_commits(run.commits)
+            && self.incarnations().holds(&run)
+            && !self.incarnations().holds(&membership::Run { commits: run.commits + 1, ..run })
     }
 
     pub(crate) fn is_run(&self, run: Run) -> bool {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use cartwheel_driver::startup::{Lookup, Meeting, SeedWatch};
+use cartwheel_driver::startup::{Lookup, SeedWatch};
 use cartwheel_protocol::{id::NodeId, membership::LastSeenIncarnation, wire_version::Formats};
 use cartwheel_rpc::{
     connect::{ConnectionError, dial},
@@ -67,11 +67,7 @@ async fn probe_seed(
 ) -> Vec<NodeId> {
     let lookup = look_up(seed.to_owned()).await;
     let (addresses, gone) = watch.lock().resolved(lookup);
-    for gone in gone {
-        if let Meeting::SeedGone(address) = gone {
-            control.notify(ControlEvent::SeedGone(address));
-        }
-    }
+    gone.into_iter().for_each(|gone| control.notify(ControlEvent::SeedGone(gone.into())));
 
     let mut found = Vec::new();
     let mut errors = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cartwheel_protocol::{Priority, id::NodeId, membership::Evidence};
+use cartwheel_protocol::{Priority, id::NodeId};
 
 use crate::{
     Cut, Link, Network, Traffic,
@@ -133,8 +133,7 @@ impl Cluster {
             process.connected.remove(&node);
             let mut rng = Self::random_at(&self.settings, self.now_us, Purpose::Connection, node.0);
             let at = self.now_us + rng.below(MAX_DETECTION_DELAY_US);
-            let evidence = Evidence::Closed(node);
-            self.events.add(at, Event::Connection { of: run, evidence });
+            self.events.add(at, Event::Closed { of: run, node });
             self.events.add(at + 1, Event::Dial { of: run, node });
         }
         self.network.take_held(from, to);

@@ -120,7 +120,8 @@ impl Cluster {
     }
 }
 
-fn describe_input(input: &MemberInput) -> String {
+/// Describes what a member does when it gets `input`.
+pub(super) fn describe_input(input: &MemberInput) -> String {
     match input {
         MemberInput::Start(None) => "starts without a view".into(),
         MemberInput::Start(Some(saved)) => format!("starts with {}", describe_saved(saved)),

@@ -1,7 +1,7 @@
 //! The simulated cluster and its event loop.
 //!
 //! The other modules extend [`Cluster`] by concern: `calls`, `turns` and `shard_io` run the
-//! shards, `steps` runs membership and the fsyncs, `links` and `peers` connect the nodes, `nodes`
+//! shards, `control_io` runs membership, `steps` the fsyncs, `links` and `peers` connect the nodes, `nodes`
 //! and `adversary` inject faults, `operator` runs administrative commands, `commands`, `requests`,
 //! `neighbours`, `barriers`, `expiry` and `upgrades` add inputs, and `liveness` runs clones.
 //!
@@ -14,6 +14,7 @@ mod calls;
 mod checks;
 mod clocks;
 mod commands;
+mod control_io;
 pub(crate) mod entry_trace;
 mod expiry;
 mod links;
@@ -40,14 +41,14 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_driver::shard::Event as ShardEvent;
+use cartwheel_driver::{control::Event as ControlEvent, shard::Event as ShardEvent};
 use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Behaviour, Share};
 use cartwheel_protocol::{
     Config, Effect, Input, ReplicationPath,
     id::NodeId,
     key::Partitions,
-    membership::{MemberEffect, MemberInput, MemberTimer, PersistentState, Stamped},
+    membership::{MemberInput, MemberMessage, PersistentState, Stamped},
     mutants,
     record::Stored,
     request::{Refusal, Request, Response},
@@ -89,7 +90,6 @@ pub struct Cluster {
     hook: Option<Hook>,
     /// Queued inputs caused by the current event.
     follow_ups: VecDeque<FollowUp>,
-    member_effects: Vec<MemberEffect>,
     /// Request outcomes that the caller has not collected yet.
     outcomes: Vec<(u64, RequestOutcome)>,
     requests: u64,
@@ -226,7 +226,9 @@ impl Counts {
 enum FollowUp {
     /// An event that a shard handles at once.
     Shard(usize, u16, ShardEvent<u64>),
-    Member(usize, MemberInput),
+    Control(usize, ControlEvent),
+    /// A membership message that a node sends to a peer.
+    Gossip(usize, NodeId, MemberMessage),
     /// A shard has a new event in its inbox.
     Wake(usize, u16),
 }
@@ -314,7 +316,6 @@ impl Cluster {
             network: Network::default(),
             hook: None,
             follow_ups: VecDeque::new(),
-            member_effects: Vec::new(),
             outcomes: Vec::new(),
             requests: 0,
             last_random: (0, 0),
@@ -348,7 +349,7 @@ impl Cluster {
         Duration::from_micros(self.now_us)
     }
 
-    /// Returns the time on the clock of a host's shards, which begins with their process.
+    /// Returns the time on the clock of a host's drivers, which begins with their process.
     fn uptime(&self, host: usize) -> Duration {
         let started_us = self.hosts[host].process.as_ref().map_or(0, |process| process.started_us);
         Duration::from_micros(self.now_us - started_us)
@@ -504,20 +505,13 @@ impl Cluster {
             Event::Envelope { to, from, envelope, is_stale } => {
                 self.deliver(to, from, envelope, is_stale);
             }
-            Event::MemberTimer { of, timer, set } => {
-                if let Some(process) = self.process_of(of)
-                    && process.member_timers.get(&timer) == Some(&set)
-                {
-                    process.member_timers.remove(&timer);
-                    self.note_runs(of.host);
-                    self.step_member(of.host, MemberInput::Timeout(timer));
-                    if timer == MemberTimer::Gossip {
-                        self.maybe_issue_commands(of.host);
-                        self.maybe_leave_base_version(of.host);
-                        self.maybe_disturb(of.host);
-                        self.maybe_send_bursts(of.host);
-                        self.maybe_write_cold_values(of.host);
-                    }
+            Event::MemberTimer { of } => {
+                if self.fire_member_timers(of) {
+                    self.maybe_issue_commands(of.host);
+                    self.maybe_leave_base_version(of.host);
+                    self.maybe_disturb(of.host);
+                    self.maybe_send_bursts(of.host);
+                    self.maybe_write_cold_values(of.host);
                 }
             }
             Event::Turn { of, shard, due_us } => {
@@ -534,7 +528,7 @@ impl Cluster {
             }
             Event::Synced { of, step } => self.synced(of, step),
             Event::Dial { of, node } => self.dial(of, node),
-            Event::Connection { of, evidence } => self.connection(of, evidence),
+            Event::Closed { of, node } => self.report_connection(of, node),
             Event::Inject { of, fault } => self.inject(of, &fault),
             Event::Seeds { of } => self.ask_seeds(of),
             Event::Request { to, number, .. } if self.is_out_of_memory(to) => {
@@ -559,7 +553,8 @@ impl Cluster {
                         self.notify(host, shard, event);
                     }
                 }
-                FollowUp::Member(host, input) => self.step_member(host, input),
+                FollowUp::Control(host, event) => self.control(host, event),
+                FollowUp::Gossip(host, to, message) => self.send_stamped(host, to, message),
                 FollowUp::Wake(host, shard) => self.wake(host, shard),
             }
         }
@@ -600,14 +595,11 @@ impl Cluster {
                 if message.wire_version() > newest {
                     return;
                 }
-                if process.contacts.heard_from(from) {
-                    self.dial_contacts(to);
-                }
                 if let Some(stamp) = stamp {
                     self.observe_stamp(to, from, stamp);
                 }
                 let before = self.checks().known_before(to, &message);
-                self.step_member(to, MemberInput::Message { from, message });
+                self.control(to, ControlEvent::Input(MemberInput::Message { from, message }));
                 before.iter().for_each(|before| self.checks().check_known(to, before));
             }
         }

@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
+use cartwheel_driver::control::{
+    Event,
+    staging::{self, Refusal},
+};
 use cartwheel_protocol::{
     Input, ReapRun,
-    membership::{Disposition, MemberInput, Membership, Staged, StagedChange},
+    membership::{MemberInput, Membership, StagedChange},
     ring::Command,
     view::View,
 };
@@ -55,25 +59,20 @@ impl Cluster {
         let process =
             self.hosts[host].process.as_ref().filter(|_| self.hosts[host].is_responsive());
         let membership = &process.ok_or("the node does not answer")?.membership;
-        let view = membership.view().ok_or("the node has no view")?;
-        let base = view.layout().number();
-        let new: Vec<Staged> =
-            changes.into_iter().map(|(id, change)| Staged { id, base, change }).collect();
-        let mut all: Vec<Staged> = membership.staged().cloned().collect();
-        for staged in &new {
-            if all.iter().all(|known| known.id != staged.id) {
-                all.push(staged.clone());
-            }
+        let checked = staging::check(self.hosts[host].id(), membership, changes.clone());
+        self.checks().check_staging(host, &changes, &checked);
+        let plan = checked.map_err(|refusal| match refusal {
+            Refusal::NeedsUpgrade(disposition) => disposition.to_string(),
+            Refusal::Rejected(index, plan) => plan.preview.dispositions[index].1.to_string(),
+            Refusal::OwnerIsAlive(node, _) => format!("{node} is not suspected"),
+            Refusal::NoView
+            | Refusal::Removed
+            | Refusal::ReplacementIsMember(_)
+            | Refusal::Full => format!("the node refuses: {refusal:?}"),
+        })?;
+        for staged in plan.new {
+            self.control(host, Event::Input(MemberInput::Stage(staged)));
         }
-        let preview = membership.preview(&all).ok_or("the node has no view")?;
-        for (staged, disposition) in &preview.dispositions {
-            let is_refused =
-                matches!(disposition, Disposition::Refused(_) | Disposition::Blocked(_));
-            if is_refused && new.iter().any(|new| new.id == staged.id) {
-                return Err(disposition.to_string());
-            }
-        }
-        new.into_iter().for_each(|staged| self.step_member(host, MemberInput::Stage(staged)));
         self.settle();
         Ok(())
     }

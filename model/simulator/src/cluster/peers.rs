@@ -1,16 +1,13 @@
 //! Peer connections: dialing, the handshake and seed discovery.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use cartwheel_driver::{
+    control::Event as ControlEvent,
     shard::Event as ShardEvent,
-    startup::{Lookup, Meeting, Reaction, SeedWatch},
+    startup::{Lookup, SeedWatch},
 };
-use cartwheel_protocol::{
-    Input,
-    id::NodeId,
-    membership::{Evidence, LastSeenIncarnation, MemberInput},
-};
+use cartwheel_protocol::{id::NodeId, membership::LastSeenIncarnation};
 
 use super::{Cluster, FollowUp, Purpose};
 use crate::{
@@ -52,19 +49,21 @@ impl Cluster {
         to.filter(|to| !self.network.is_cut(from, *to) && !self.network.is_cut(*to, from))
     }
 
-    /// Dials every contact that the node is not connected to. Like a real node, it closes a
-    /// connection if the peer is now believed to be at another address.
-    pub(super) fn dial_contacts(&mut self, host: usize) {
-        let Some(process) = &mut self.hosts[host].process else { return };
-        let run = process.run;
-        let Some(contacts) = process.contacts.dial(process.membership.addresses()) else { return };
-        let contacts = contacts.clone();
+    /// Dials every peer that the node is not connected to. Like a real node, it closes a connection
+    /// if the peer is now believed to be at another address.
+    pub(super) fn set_peers(&mut self, run: Run, peers: &BTreeMap<NodeId, Arc<str>>) {
+        let host = run.host;
+        let Some(process) = self.process_of(run).filter(|process| process.peers != *peers) else {
+            return;
+        };
+        process.peers = peers.clone();
+        process.reported.retain(|node, _| peers.contains_key(node));
         let connected = &mut process.connected;
-        connected.retain(|node, _| contacts.contains_key(node));
+        connected.retain(|node, _| peers.contains_key(node));
         let missing: Vec<NodeId> =
-            contacts.keys().copied().filter(|node| !connected.contains_key(node)).collect();
+            peers.keys().copied().filter(|node| !connected.contains_key(node)).collect();
         for (node, to) in connected.clone() {
-            if contacts[&node] != self.hosts[to].member.address {
+            if peers[&node] != self.hosts[to].member.address {
                 self.disconnect(host, to);
             }
         }
@@ -77,10 +76,9 @@ impl Cluster {
     pub(super) fn dial(&mut self, of: Run, node: NodeId) {
         let from = of.host;
         let Some(process) = self.process_of(of) else { return };
-        let address = process.contacts.dialled().get(&node).cloned();
-        let Some(address) = address.filter(|_| !process.connected.contains_key(&node)) else {
-            return;
-        };
+        // A node that has yet to notice a closed connection redials afterwards.
+        let is_open = process.reported.get(&node) == Some(&true);
+        let Some(address) = process.peers.get(&node).filter(|_| !is_open).cloned() else { return };
         self.check(|checks| checks.check_address(from, node, &address));
         let reachable = self.reach(from, &address).filter(|to| {
             let is_too_old = self.is_too_old(from, *to) || self.is_too_old(*to, from);
@@ -88,7 +86,7 @@ impl Cluster {
         });
         let is_connected = reachable.is_some_and(|to| self.handshake(from, to));
         if !is_connected && self.hosts[from].is_run(of) {
-            self.report_connection(from, node);
+            self.report_connection(of, node);
             let pause = REDIAL_US.draw(&mut self.random(Purpose::Connection, from as u64));
             self.events.add(self.now_us + pause, Event::Dial { of, node });
         }
@@ -98,28 +96,24 @@ impl Cluster {
     /// (rule I3). Returns whether the connection is established.
     fn handshake(&mut self, from: usize, to: usize) -> bool {
         let dialer = self.announcement(from);
-        let past = self.hosts[from].disk.past.with_commits(dialer.run.commits);
-        let taken = self.hosts[to].disk.known.take(dialer.node, &dialer.address, &past);
-        if let Err(newer) = taken {
+        let past = self.hosts[from].incarnations().history();
+        if let Err(newer) = self.hosts[to].incarnations().admit(dialer.node, &dialer.address, &past)
+        {
             self.displaced(from, &newer);
             return false;
         }
-        self.hosts[to].disk.record_progress(&dialer);
+        self.hosts[to].disk.record_progress(dialer.node, dialer.run, self.now_us);
         let listener = self.announcement(to);
-        if self.hosts[from].disk.known.is_outdated(listener.node, &listener.run) {
-            return false;
-        }
-        if let Some(process) = &mut self.hosts[from].process {
+        let is_current = !self.hosts[from].incarnations().is_outdated(listener.node, &listener.run);
+        if is_current && let Some(process) = &mut self.hosts[from].process {
+            let run = process.run;
             process.connected.insert(listener.node, to);
+            self.time_handshake(from, to);
+            self.report_connection(run, listener.node);
         }
-        self.time_handshake(from, to);
-        self.report_wire_version(from, listener.node);
-        self.report_connection(from, listener.node);
-        let opened = MemberInput::Evidence(Evidence::Opened(listener.node));
-        self.follow_ups.push_back(FollowUp::Member(from, opened));
-        self.meet(from, Meeting::Opened(listener.node));
-        self.meet(to, Meeting::Greeted(dialer));
-        true
+        self.note_meeting(to, from);
+        self.control(to, ControlEvent::Greeted(dialer));
+        is_current
     }
 
     /// Returns the round trip that a handshake with a host measures, from a zone or from next to
@@ -141,69 +135,29 @@ impl Cluster {
         }
     }
 
-    /// Tells a node's shards if a peer has been connected or disconnected.
-    fn report_connection(&mut self, host: usize, node: NodeId) {
-        let Some(process) = &mut self.hosts[host].process else { return };
-        let is_open = process.connected.contains_key(&node);
-        let told = &mut process.disconnected;
-        let has_changed = if is_open { told.remove(&node) } else { told.insert(node) };
-        if has_changed {
-            self.notify_shards(host, &Input::Connection { node, is_open });
+    /// Tells a node's control thread if a peer's connection has opened, closed or been refused.
+    pub(super) fn report_connection(&mut self, of: Run, node: NodeId) {
+        let Some(process) = self.process_of(of) else { return };
+        let peer = process.connected.get(&node).copied();
+        let is_open = peer.is_some();
+        if process.peers.contains_key(&node)
+            && process.reported.insert(node, is_open) != Some(is_open)
+        {
+            let version = self.note_wire_version(of.host, node, peer);
+            self.control(of.host, ControlEvent::Connection { node, is_open, version });
         }
     }
 
-    /// Lets the node on `host` react to a handshake, or to a change of its seeds.
-    fn meet(&mut self, host: usize, meeting: Meeting) {
-        if let Meeting::Seed(peer) | Meeting::Greeted(peer) = &meeting {
-            let run =
-                self.host_of(peer.node).and_then(|at| Some(self.hosts[at].process.as_ref()?.run));
-            if let Some(run) = run {
-                self.ghost.processes[host].met.insert(peer.node, run);
-            }
-        }
-        let Some(process) = &mut self.hosts[host].process else { return };
-        let has_view = process.membership.view().is_some();
-        for reaction in meeting.apply(&mut process.contacts, has_view) {
-            match reaction {
-                Reaction::Step(input) => self.follow_ups.push_back(FollowUp::Member(host, input)),
-                Reaction::Dial => self.dial_contacts(host),
-            }
+    /// Records that a handshake has shown the process on `peer` to the node on `host`.
+    fn note_meeting(&mut self, host: usize, peer: usize) {
+        if let Some(process) = &self.hosts[peer].process {
+            self.ghost.processes[host].met.insert(self.hosts[peer].id(), process.run);
         }
     }
 
     /// Returns the id, incarnation and address that a running node announces.
     pub(crate) fn announcement(&self, host: usize) -> LastSeenIncarnation {
         self.hosts[host].announcement()
-    }
-
-    /// Persists the peer incarnations learned by gossip, and reports the store's commit count to
-    /// membership.
-    pub(super) fn note_runs(&mut self, host: usize) {
-        let at = &mut self.hosts[host];
-        let Some(process) = &at.process else { return };
-        let me = at.member.id;
-        let rows = process.membership.rows();
-        for row in rows.filter(|row| row.node != me && row.run.start > 0) {
-            let address = row.label.address.clone();
-            let last_seen = LastSeenIncarnation { node: row.node, run: row.run, address };
-            at.disk.record_progress(&last_seen);
-            at.disk.known.learn(last_seen);
-        }
-        let commits = MemberInput::Commits(at.disk.commits);
-        self.step_member(host, commits);
-    }
-
-    /// Notifies a node that a connection has opened or closed.
-    pub(super) fn connection(&mut self, of: Run, evidence: Evidence) {
-        if !self.hosts[of.host].is_run(of) {
-            return;
-        }
-        if let Evidence::Closed(node) = evidence {
-            self.meet(of.host, Meeting::Closed(node));
-            self.report_wire_version(of.host, node);
-            self.report_connection(of.host, node);
-        }
-        self.step_member(of.host, MemberInput::Evidence(evidence));
     }
 
     /// Probes the seeds that are due, and schedules the next round.
@@ -214,13 +168,14 @@ impl Cluster {
         for name in watch.due() {
             let found = Ok(self.resolve(&name));
             let (addresses, gone) = watch.resolved(Lookup { name: name.clone(), found });
-            gone.into_iter().for_each(|gone| self.meet(host, gone));
+            gone.into_iter().for_each(|it| self.control(host, ControlEvent::SeedGone(it.into())));
 
             let mut found = Vec::new();
             for address in addresses {
                 if let Some(seed) = self.reach(host, &address) {
                     found.push(self.hosts[seed].id());
-                    self.meet(host, Meeting::Seed(self.announcement(seed)));
+                    self.note_meeting(host, seed);
+                    self.control(host, ControlEvent::Seed(self.announcement(seed)));
                 }
             }
             watch.probed(&name, &found);

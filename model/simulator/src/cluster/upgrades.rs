@@ -10,7 +10,7 @@
 use cartwheel_protocol::{
     format::{decode_persistent_state, encode_persistent_state},
     id::NodeId,
-    membership::{MemberInput, StagedChange},
+    membership::StagedChange,
     ring::Command,
     wire_version::{BASE_VERSION, Formats},
 };
@@ -140,17 +140,20 @@ impl Cluster {
         }
     }
 
-    /// Reports the wire version of a host's connection to `node`, or that there is none.
-    pub(super) fn report_wire_version(&mut self, host: usize, node: NodeId) {
-        let Some(process) = &self.hosts[host].process else { return };
-        let peer = process.connected.get(&node);
-        let version = peer.map(|peer| self.formats(host).newest.min(self.formats(*peer).newest));
+    /// Records and returns the wire version of a host's connection to `node`, which runs on `peer`.
+    pub(super) fn note_wire_version(
+        &mut self,
+        host: usize,
+        node: NodeId,
+        peer: Option<usize>,
+    ) -> Option<u8> {
+        let version = peer.map(|peer| self.formats(host).newest.min(self.formats(peer).newest));
         let upgraded_peers = &mut self.ghost.processes[host].upgraded_peers;
         match version == Some(NEXT.newest) {
             true => upgraded_peers.insert(node),
             false => upgraded_peers.remove(&node),
         };
-        self.step_member(host, MemberInput::WireVersion { node, version });
+        version
     }
 }
 

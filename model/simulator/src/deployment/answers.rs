@@ -92,7 +92,7 @@ impl Deployment {
             Question::Probe { .. } => Answer::Serves { cluster: id, node: me },
             Question::Roster(_) => Answer::Roster(Roster::new(id, me, membership)),
             Question::Identity { node, .. } => {
-                let knows = host.disk.known.last(node).cloned();
+                let knows = host.incarnations().last(node);
                 let from = cluster.announcement(machine);
                 Answer::Identity(IdentityResponse { from, waits: false, knows })
             }

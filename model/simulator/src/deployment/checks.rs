@@ -465,8 +465,7 @@ impl Deployment {
         let address = &self.machines[&machine].address;
         let dials = |caller: &usize| {
             let process = self.process_at(*caller);
-            process
-                .is_some_and(|it| it.contacts.dialled().values().any(|dialled| dialled == address))
+            process.is_some_and(|it| it.peers.values().any(|dialled| dialled == address))
         };
         self.machines.keys().copied().filter(dials).collect()
     }

@@ -36,12 +36,12 @@ pub(crate) struct Compared<'a> {
 }
 
 impl Mismatch {
-    pub(super) fn new(why: String) -> Self {
+    pub(crate) fn new(why: String) -> Self {
         Self { key: None, why, occasion: "in a step" }
     }
 
     /// Says on what occasion the difference shows.
-    pub(super) fn when(self, occasion: &'static str) -> Self {
+    pub(crate) fn when(self, occasion: &'static str) -> Self {
         Self { occasion, ..self }
     }
 }

@@ -13,14 +13,12 @@
 //!
 //! After a store was set aside or erased, the caller begins a new [`Startup`] with the empty one.
 //!
-//! A node that serves keeps finding its peers. [`SeedWatch`] chooses which seeds it probes, and
-//! [`Meeting`] says what follows from a handshake.
+//! A node that serves keeps finding its peers. [`SeedWatch`] chooses which seeds it probes.
 
 mod advice;
 mod claim;
 mod discovery;
 mod first_layout;
-mod meeting;
 mod predecessor;
 mod probes;
 mod replacement;
@@ -42,7 +40,6 @@ pub use self::{
     claim::{BoundStore, has_left},
     discovery::CONTACT_TTL,
     first_layout::{FirstLayout, Objection},
-    meeting::{Meeting, Reaction},
     predecessor::Predecessor,
     replacement::Successor,
     roster::{Roster, RosterRow, ViewSummary, suspected_peers},

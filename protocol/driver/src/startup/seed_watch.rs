@@ -13,7 +13,7 @@ use std::{
 
 use cartwheel_protocol::id::NodeId;
 
-use super::{Lookup, Meeting};
+use super::Lookup;
 
 /// Initial backoff for unresponsive seeds.
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
@@ -58,14 +58,14 @@ impl SeedWatch {
         self.due.clone()
     }
 
-    /// Records the lookup of a seed. Returns the addresses to probe, and a [`Meeting::SeedGone`]
-    /// for each address that no seed has any longer.
-    pub fn resolved(&mut self, seed: Lookup) -> (Vec<String>, Vec<Meeting>) {
+    /// Records the lookup of a seed. Returns the addresses to probe, and those that no seed has any
+    /// longer.
+    pub fn resolved(&mut self, seed: Lookup) -> (Vec<String>, Vec<String>) {
         let name = seed.name.clone();
         let addresses = seed.into_addresses();
         let mut gone = self.addresses.insert(name, addresses.clone()).unwrap_or_default();
         gone.retain(|address| self.addresses.values().all(|current| !current.contains(address)));
-        (addresses, gone.into_iter().map(|address| Meeting::SeedGone(address.into())).collect())
+        (addresses, gone)
     }
 
     /// Records the nodes of this cluster that were `found` at the addresses of `seed`. Returns
@@ -146,9 +146,9 @@ mod tests {
         let mut resolve = |name: &str, address: &str| {
             watch.resolved(Lookup { name: name.into(), found: Ok(vec![address.into()]) }).1
         };
-        assert_eq!(resolve("a:1", "old:1"), []);
-        assert_eq!(resolve("b:1", "old:1"), []);
-        assert_eq!(resolve("a:1", "new:1"), []);
-        assert_eq!(resolve("b:1", "new:1"), [Meeting::SeedGone("old:1".into())]);
+        assert_eq!(resolve("a:1", "old:1"), [""; 0]);
+        assert_eq!(resolve("b:1", "old:1"), [""; 0]);
+        assert_eq!(resolve("a:1", "new:1"), [""; 0]);
+        assert_eq!(resolve("b:1", "new:1"), ["old:1"]);
     }
 }

@@ -4,12 +4,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use cartwheel_driver::control::staging::{self, Plan, Refusal};
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     id::NodeId,
     membership::{
-        Decree, Evidence, MemberInput, MemberMessage, Proposal, Staged, StagedChange,
-        auto_successor,
+        Decree, Disposition, Evidence, MemberInput, MemberMessage, Membership, Proposal, Staged,
+        StagedChange, Status, auto_successor,
     },
     ring::{Command, Layout},
     view::{Change, View},
@@ -45,6 +46,42 @@ impl Checks<'_> {
                 );
                 self.report_violation(Property::NodesStayListed, why);
             }
+        }
+    }
+
+    /// Checks the driver's verdict on an operator's changes.
+    pub(crate) fn check_staging(
+        &mut self,
+        host: usize,
+        changes: &[(u128, StagedChange)],
+        verdict: &Result<Plan, Refusal>,
+    ) {
+        let at = &self.hosts[host];
+        let Some(process) = &at.process else { return };
+        let expected = allowed(at.id(), &process.membership, changes);
+        if verdict.as_ref().ok().map(|plan| &plan.new) != expected.as_ref() {
+            let does = if verdict.is_ok() { "stages" } else { "refuses" };
+            let changes: Vec<String> = changes.iter().map(|(_, it)| it.to_string()).collect();
+            let why = format!("{} wrongly {does} {}.", at.id(), changes.join(", "));
+            self.report_violation(Property::AcceptedChangesAreKept, why);
+        }
+    }
+
+    /// Asks a node's driver about changes that simulated operators rarely try.
+    pub(crate) fn probe_staging(&mut self, host: usize, view: &View) {
+        let at = &self.hosts[host];
+        let Some(process) = &at.process else { return };
+        let [first, .., last] = view.layout().members() else { return };
+        let change =
+            |command, accept_loss| StagedChange::Change { command, accept_loss, force: true };
+        let room = Staged::MAX.saturating_sub(process.membership.staged().count()) as u128;
+        for changes in [
+            vec![(0, change(Command::Remove(last.id), true))],
+            vec![(0, change(Command::Replace { old: first.id, new: last.clone() }, false))],
+            (0..=room).map(|id| (u128::MAX - id, StagedChange::Withdraw(0))).collect(),
+        ] {
+            let verdict = staging::check(at.id(), &process.membership, changes.clone());
+            self.check_staging(host, &changes, &verdict);
         }
     }
 
@@ -171,6 +208,38 @@ impl Listings {
             }
         }
     }
+}
+
+/// Returns `changes` as node `me` must stage them, or `None` if it must refuse them.
+fn allowed(
+    me: NodeId,
+    membership: &Membership,
+    changes: &[(u128, StagedChange)],
+) -> Option<Vec<Staged>> {
+    let view = membership.view()?;
+    let base = view.layout().number();
+    let is_member = |node| view.layout().member(node).is_some();
+    let mut all: Vec<Staged> = membership.staged().cloned().collect();
+    let mut new = Vec::new();
+    for (id, change) in changes.iter().cloned() {
+        let swaps_members = matches!(change.command(), Some(Command::Replace { old, new })
+            if is_member(*old) && is_member(new.id));
+        if swaps_members || membership.live_owner_declared_lost(&change).is_some() {
+            return None;
+        }
+        new.push(Staged { id, base, change });
+        all.extend(new.last().filter(|_| all.iter().all(|known| known.id != id)).cloned());
+    }
+    let is_removed = membership.rows().any(|row| row.node == me && row.status == Status::Removed);
+    if (is_removed && !view.lists(me)) || all.len() > Staged::MAX {
+        return None;
+    }
+    let is_stuck = membership.preview(&all)?.dispositions.iter().any(|(staged, disposition)| {
+        use Disposition::{Blocked, NeedsUpgrade, Refused};
+        matches!(disposition, Refused(_) | Blocked(_) | NeedsUpgrade(_))
+            && new.iter().any(|new| new.id == staged.id)
+    });
+    (!is_stuck).then_some(new)
 }
 
 fn command_of(staged: &Staged) -> Option<&Command> {

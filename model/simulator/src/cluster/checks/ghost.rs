@@ -14,7 +14,8 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    changes::Listings, quorums::Probes, replies::Write, rounds::Rounds, transfers::Transfers,
+    changes::Listings, control::Duties, quorums::Probes, replies::Write, rounds::Rounds,
+    transfers::Transfers,
 };
 use crate::event::Run;
 
@@ -59,6 +60,7 @@ pub(crate) struct ProcessGhost {
     pub(crate) suspected_at_ballot: Vec<NodeId>,
     /// The pending writes that the node coordinates as an owner, by their number in the replica.
     pub(super) writes: BTreeMap<u64, Write>,
+    pub(crate) control: Duties,
     pub(crate) shards: Vec<ShardGhost>,
 }
 

@@ -60,10 +60,19 @@ impl Checks<'_> {
         let mut heard = Vec::new();
         let mut is_behind = false;
         for peer in self.hosts.iter().filter(|peer| peer.is_responsive()) {
-            let knows = peer.disk.known.last(at.id()).cloned();
+            let knows = peer.incarnations().last(at.id());
             heard.push(IdentityResponse { from: peer.announcement(), waits: false, knows });
             is_behind |= knows_more(peer);
-            let handshake = peer.disk.known.clone().take(at.id(), &at.member.address, &past);
+            let seen = peer.disk.peer_progress.get(&at.id()).and_then(|progress| progress.0);
+            for run in store.past.runs() {
+                if peer.incarnations().is_outdated(at.id(), run) != (Some(run.incarnation) < seen) {
+                    let peer = &peer.member.name;
+                    return Err(violation(format!(
+                        "{peer} misjudges whether {run} of {name} is outdated"
+                    )));
+                }
+            }
+            let handshake = peer.incarnations().clone().admit(at.id(), &at.member.address, &past);
             if handshake.is_ok() == knows_more(peer) {
                 let (does, lacks) =
                     if handshake.is_ok() { ("accepts", "commits") } else { ("refuses", "nothing") };

@@ -6,6 +6,7 @@
 
 mod changes;
 mod claims;
+mod control;
 mod duties;
 mod ghost;
 mod identity;

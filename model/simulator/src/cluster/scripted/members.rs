@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use cartwheel_driver::control;
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     Report,
@@ -292,7 +293,7 @@ impl Members {
     }
 
     fn step(&mut self, node: u64, input: MemberInput) {
-        self.cluster.step_member(host(node), input);
+        self.cluster.control(host(node), control::Event::Input(input));
         self.take_effects();
     }
 
