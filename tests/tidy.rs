@@ -62,8 +62,11 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and
-/// timed with the binary's allocator, and the core runs in the simulator's scripted clusters.
+/// timed with the binary's allocator, and the core runs in the simulator's scripted clusters. Its
+/// benchmarks do not, so that they build quickly.
 const TEST_ARROWS: &[(&str, &str)] = &[
+    ("benches", "environment"),
+    ("benches", "protocol"),
     ("node", "allocator"),
     ("node", "client"),
     ("protocol", "environment"),
