@@ -132,7 +132,7 @@ fn differences(name: &str, row: Row) -> impl Iterator<Item = (Count, f64, f64)> 
 
 /// Checks that the gate can fail: puts that each commit this `waste` must exceed their baseline.
 fn assert_fails_puts(expected: Count, what: &str, waste: fn(&mut Cluster)) {
-    let mut differences = differences("put", measure(workloads::puts(waste)));
+    let mut differences = differences("put", measure(workloads::puts(workloads::encode, waste)));
     assert!(
         differences.any(|(count, before, now)| count == expected && now > before),
         "the gate misses {what} per put; if puts have become cheaper, run {REGENERATE}"

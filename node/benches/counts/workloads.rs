@@ -22,9 +22,14 @@ pub(crate) type Run = Box<dyn FnMut()>;
 /// A workload's name and its setup.
 pub(crate) type Workload = (&'static str, fn() -> Run);
 
-pub(crate) const WORKLOADS: [Workload; 6] = [
-    ("put", || puts(|_| {})),
-    ("get", gets),
+/// Encodes a request, and so chooses between a sloppy and a strict quorum.
+type Encode = fn(Key, Operation) -> Vec<u8>;
+
+pub(crate) const WORKLOADS: [Workload; 8] = [
+    ("put", || puts(encode, |_| {})),
+    ("strict-put", || puts(encode_strict, |_| {})),
+    ("get", || gets(encode)),
+    ("strict-get", || gets(encode_strict)),
     ("add-to-new-cart", || additions(0, 0, 1)),
     ("add-to-typical-cart", || additions(50, 50, 13)),
     ("add-to-old-cart", || additions(0, 2_048, 40)),
@@ -40,7 +45,7 @@ const VALUE: [u8; 100] = [0x5a; 100];
 const TIME_MS: u64 = 1_800_000_000_000;
 
 /// Replaces the values of registers, and calls `before_each` ahead of every put.
-pub(crate) fn puts(before_each: fn(&mut Cluster)) -> Run {
+pub(crate) fn puts(encode: Encode, before_each: fn(&mut Cluster)) -> Run {
     let mut cluster = with_registers(REQUESTS);
     let replace = |number| {
         let get = encode(register(number), Operation::Get);
@@ -52,7 +57,8 @@ pub(crate) fn puts(before_each: fn(&mut Cluster)) -> Run {
     one_by_one(cluster, requests, before_each)
 }
 
-fn gets() -> Run {
+/// Reads registers. That includes the responses that reach the coordinator after its reply.
+fn gets(encode: Encode) -> Run {
     let requests = (0..REQUESTS).map(|number| encode(register(number), Operation::Get)).collect();
     one_by_one(with_registers(REQUESTS), requests, |_| {})
 }
@@ -101,8 +107,13 @@ fn with_registers(count: usize) -> Cluster {
     cluster
 }
 
-fn encode(key: Key, operation: Operation) -> Vec<u8> {
+pub(crate) fn encode(key: Key, operation: Operation) -> Vec<u8> {
     let request = Request { key, operation, quorum: None, strict: false, timeout_ms: 1_000 };
+    format::encode_request(&request)
+}
+
+fn encode_strict(key: Key, operation: Operation) -> Vec<u8> {
+    let request = Request { key, operation, quorum: None, strict: true, timeout_ms: 1_000 };
     format::encode_request(&request)
 }
 
