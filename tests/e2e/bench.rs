@@ -1,6 +1,8 @@
 //! `cartwheel bench` on small clusters: the reports, not the speed.
 
 use assert_cmd::Command;
+use cartwheel_campaign::fault::NodeNumber;
+use cartwheel_traffic::load::{Api, HttpApi, Operation, Requests, Workload};
 use serde_json::Value;
 
 use crate::{cluster::TestCluster, command::cartwheel, running::Running};
@@ -102,6 +104,39 @@ async fn failed_requests_give_exit_code_2_and_no_latency() {
         let (code, output) =
             cartwheel(&["bench", "--against", &node, "--bucket", bucket, "--skip-fill"]);
         assert!(code == 255 && output.contains("the get found nothing"), "{code}: {output}");
+    }
+}
+
+/// Nodes refuse a quorum of one only if the request is strict.
+#[tokio::test(flavor = "multi_thread")]
+async fn strict_reaches_the_nodes_through_both_apis() {
+    const REFUSAL: &str = "a strict request needs at least 2";
+    let cluster = TestCluster::start_with_http().await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let flags =
+        format!("--against {node} --bucket logins --operation put --time-limit 1s --strict");
+    let flags = Vec::from_iter(flags.split(' ').chain(["--warm-up", "0s"]));
+    assert_eq!(bench(&flags)["strict"], true);
+    let (code, output) = cartwheel(&[&["bench", "-w", "1"], &flags[..]].concat());
+    assert!(code == 2 && output.contains(REFUSAL), "{code}: {output}");
+
+    let http = HttpApi::new(vec![cluster.nodes.http_address(NodeNumber(0)).expect("a port")]);
+    let workload = Workload {
+        seed: 1,
+        keys: 1,
+        skew: 0.0,
+        reads_percent: 0,
+        prefix: "http",
+        bucket: "logins",
+        value_bytes: 1,
+        r: Some(1),
+        w: Some(1),
+        strict: true,
+    };
+    let requests = Requests::new(workload, Api::Http(&http));
+    for operation in [Operation::Put, Operation::Get, Operation::CartAdd] {
+        let error = requests.probe(operation).await.expect_err("a quorum of one");
+        assert!(error.contains(REFUSAL), "{operation:?}: {error}");
     }
 }
 

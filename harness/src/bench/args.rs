@@ -114,6 +114,9 @@ pub struct BenchArgs {
     /// Write quorum [default: the bucket's]
     #[arg(short, long, help_heading = "Workload")]
     pub w: Option<u8>,
+    /// Use a strict quorum, in which fallback replicas do not count
+    #[arg(long, help_heading = "Workload")]
+    pub strict: bool,
     /// Number of nodes to start
     #[arg(long, default_value_t = 3, value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=32), help_heading = "Cluster")]
@@ -268,6 +271,7 @@ impl BenchArgs {
             value_bytes: self.value_bytes().unwrap_or(0) as usize,
             r: self.r,
             w: self.w,
+            strict: self.strict,
         };
         Requests::new(workload, api)
     }

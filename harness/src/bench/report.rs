@@ -26,6 +26,8 @@ pub struct Report {
     pub skew: f64,
     /// The percentage of each row's operations that are reads instead.
     pub reads_percent: u8,
+    /// Whether the requests used strict quorums.
+    pub strict: bool,
     /// The length of values; `None` if this run wrote none.
     pub value_bytes: Option<u64>,
     /// The number of processors of this machine, which the clients share with their own nodes.
@@ -105,6 +107,7 @@ impl Report {
             keys: args.keys,
             skew: args.skew,
             reads_percent: args.reads,
+            strict: args.strict,
             value_bytes: args.value_bytes(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
@@ -139,6 +142,9 @@ impl Report {
         }
         if self.reads_percent > 0 {
             table += &format!(", {}% reads", self.reads_percent);
+        }
+        if self.strict {
+            table += ", strict quorums";
         }
         table.extend(self.value_bytes.map(|bytes| format!(", values of {bytes} bytes")));
         table + &format!("; {users} share {} processors", self.processors)

@@ -51,17 +51,17 @@ impl HttpApi {
         let register = format!("http://{address}/v1/buckets/{}/keys/{key}", workload.bucket);
         let r = workload.r.map(|r| format!("r={r}"));
         let w = workload.w.map(|w| format!("w={w}"));
-        let get = || self.read(with_query(&register, &[&r]));
+        let get = || self.read(with_query(&register, workload, &[&r]));
         let put = |context: Option<String>| {
             let context = context.map(|context| format!("context={context}"));
-            let request = Request::put(with_query(&register, &[&w, &context]));
+            let request = Request::put(with_query(&register, workload, &[&w, &context]));
             self.send(request, workload.value(number))
         };
 
         match operation {
             Operation::Put => put(None).await?,
             Operation::Get if workload.bucket == CART_BUCKET => {
-                let url = with_query(&format!("http://{address}/v1/carts/{key}"), &[&r]);
+                let url = with_query(&format!("http://{address}/v1/carts/{key}"), workload, &[&r]);
                 let cart = self.send(Request::get(url), String::new()).await?;
                 // Parsing all of a cart would cost more than the node's work.
                 ensure!(cart.starts_with(br#"{"items":[{"#), NOT_FOUND);
@@ -70,7 +70,8 @@ impl HttpApi {
             Operation::Get => return get().await.map(drop),
             Operation::Update => put(get().await?.context).await?,
             Operation::CartAdd => {
-                let url = with_query(&format!("http://{address}/v1/carts/{key}/items"), &[&w]);
+                let url =
+                    with_query(&format!("http://{address}/v1/carts/{key}/items"), workload, &[&w]);
                 let request = Request::post(url).header(CONTENT_TYPE, "application/json");
                 let addition = json!({ "sku": SKU, "add_id": Uuid::now_v7().to_string() });
                 self.send(request, addition.to_string()).await?
@@ -88,7 +89,7 @@ impl HttpApi {
     ) -> anyhow::Result<()> {
         let url =
             format!("http://{}/v1/carts/{}/changes", self.address(number), workload.name(cart));
-        let url = with_query(&url, &[&workload.w.map(|w| format!("w={w}"))]);
+        let url = with_query(&url, workload, &[&workload.w.map(|w| format!("w={w}"))]);
         let request = Request::post(url).header(CONTENT_TYPE, "application/json");
         let change = json!({
             "remove": Vec::from_iter(removed.map(add_id_text)),
@@ -117,8 +118,11 @@ impl HttpApi {
     }
 }
 
-/// Appends the parameters that are present to a URL.
-fn with_query(url: &str, parameters: &[&Option<String>]) -> String {
-    let present: Vec<&str> = parameters.iter().filter_map(|it| it.as_deref()).collect();
+/// Appends the parameters that are present to a URL, and `strict` if the workload is.
+fn with_query(url: &str, workload: &Workload<'_>, parameters: &[&Option<String>]) -> String {
+    let mut present: Vec<&str> = parameters.iter().filter_map(|it| it.as_deref()).collect();
+    if workload.strict {
+        present.push("strict=true");
+    }
     if present.is_empty() { url.to_owned() } else { format!("{url}?{}", present.join("&")) }
 }

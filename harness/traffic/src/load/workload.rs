@@ -63,6 +63,8 @@ pub struct Workload<'a> {
     pub r: Option<u8>,
     /// The write quorum; `None` for the bucket's.
     pub w: Option<u8>,
+    /// Whether only owners count towards these quorums.
+    pub strict: bool,
 }
 
 impl Workload<'_> {
@@ -135,7 +137,8 @@ impl Workload<'_> {
     }
 
     fn options(&self) -> Options {
-        Options::bucket(self.bucket).with_quorums(self.r, self.w).with_timeout(TIMEOUT)
+        let options = Options::bucket(self.bucket).with_quorums(self.r, self.w);
+        Options { strict: self.strict, ..options.with_timeout(TIMEOUT) }
     }
 
     pub(super) fn name(&self, key: u64) -> String {
