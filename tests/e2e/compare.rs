@@ -57,6 +57,37 @@ fn loss_is_a_measurement_that_its_command_repeats() {
     }
 }
 
+/// The other build is a script that runs this one with N = 5, so a write takes twice the messages.
+#[test]
+#[ignore = "slow: runs two campaigns, and measures freshness"]
+fn another_binary_is_measured_in_its_own_simulator() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let own = env!("CARGO_BIN_EXE_cartwheel");
+    let script =
+        format!("#!/bin/sh\n[ $1 = campaign ] && set -- \"$@\" --n 5\nexec '{own}' \"$@\"\n");
+    fs::write(dir.path().join("script"), script).expect("a file");
+    // A file written here cannot run while another test's child has inherited its descriptor.
+    let mut install = assert_cmd::Command::new("install");
+    install.args(["-m", "755", "script", "old"]).current_dir(&dir).assert().success();
+
+    let line = "binary=old,r=3 --seeds 1..2 -- --time-limit 10s --nemesis none --add-fraction 1";
+    let (code, said, results) = compare(line, dir.path());
+    assert_eq!(code, Some(0), "{said}");
+    let runs = [0, 1].map(|row| &results["settings"][row]["runs"][0]);
+    let messages = runs.map(|run| run["measurements"]["request-messages-per-operation"].as_f64());
+    assert!(messages[1] > messages[0].map(|messages| 1.5 * messages), "{said}");
+    assert!(said.contains("/old campaign --seed 1 --on simulator"), "{said}");
+    assert_eq!(results["freshness"].as_array().map(Vec::len), Some(1), "only of this binary");
+}
+
+#[test]
+fn file_that_is_not_cartwheel_is_refused() {
+    for file in ["missing", "/usr/bin/true"] {
+        let (code, said) = cartwheel(&["compare", &format!("binary={file}")]);
+        assert!(code == 254 && said.contains("Cartwheel binary"), "{file}: {code}: {said}");
+    }
+}
+
 #[test]
 fn interrupt_ends_any_number_of_seeds_with_a_report() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -1,6 +1,6 @@
 //! The binaries of a campaign: the harness's own, and that of `--binary`, which must be compatible.
 
-use std::{ops::RangeInclusive, process::Stdio, time::Duration};
+use std::{ops::RangeInclusive, path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_campaign::{
@@ -65,6 +65,13 @@ impl Builds {
         );
         Ok(Some(Binaries { old, new }))
     }
+}
+
+/// Pins a Cartwheel binary that runs campaigns by itself, so its formats may be any.
+pub(super) fn pin_harness(path: &Path) -> anyhow::Result<PinnedBinary> {
+    let binary = PinnedBinary::open(path).context("expected the path of a Cartwheel binary")?;
+    runtime::of_one_thread()?.block_on(inspect(&binary))?;
+    Ok(binary)
 }
 
 /// Runs `--version`, and returns the binary with the range of formats that it supports.

@@ -106,12 +106,21 @@ impl CampaignSpec {
         self.command_with(&format!("--seeds {seeds:?}"))
     }
 
+    /// Returns the command with which another binary runs the campaign with this seed.
+    pub(in crate::runner) fn command_of(&self, binary: &Path, seed: u64) -> String {
+        self.with_arguments(quoted(&binary.to_string_lossy()), &format!("--seed {seed}"))
+    }
+
     fn command_with(&self, seeds: &str) -> String {
-        let mut command = match self.mutant() {
+        let program = match self.mutant() {
             Some(_) if self.is_unoptimized => "cargo run --features mutants --".to_owned(),
             Some(_) => "cargo run --release --features mutants --".to_owned(),
             None => quoted(self.typed.binary.as_deref().unwrap_or("cartwheel")),
         };
+        self.with_arguments(program, seeds)
+    }
+
+    fn with_arguments(&self, mut command: String, seeds: &str) -> String {
         command += &format!(" campaign {seeds}");
         if self.platform.is_simulated() {
             command += " --on simulator";

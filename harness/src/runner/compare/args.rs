@@ -6,7 +6,10 @@ use cartwheel_scenarios::SeedRange;
 use clap::{Args, Command, FromArgMatches as _};
 
 use super::{Comparison, Variant};
-use crate::runner::args::{BadArguments, CampaignArgs, CampaignSpec};
+use crate::runner::{
+    args::{BadArguments, CampaignArgs, CampaignSpec},
+    binaries::pin_harness,
+};
 
 /// The settings that are compared with the default if the user names none.
 const SETTINGS: [&str; 9] = [
@@ -27,7 +30,8 @@ const RESERVED_FLAGS: [&str; 7] =
 const HELP: &str = "\
 A setting is a comma-separated list of NAME=VALUE. NAME is a flag of `campaign`, such as n, r, w \
 or without. The mechanisms are sloppy-quorums, hinted-handoff, read-repair, anti-entropy and \
-vector-clocks, without which the last write wins.
+vector-clocks, without which the last write wins. binary=FILE measures another build: its own \
+simulator, or its nodes with --on processes.
 
 Each run has 7 nodes and 40 operations per second for 60 s. It partitions and kills nodes, and \
 erases the disk of one that has taken writes in isolation. A loss or an outage that a setting does \
@@ -39,6 +43,7 @@ Examples:
   cartwheel compare n=5,r=1 without=read-repair,anti-entropy
   cartwheel compare w=1 w=3 --on processes --seeds 1..2
   cartwheel compare zones=3,zone-latency=70ms        # what do distant zones cost?
+  cartwheel compare binary=old/cartwheel             # what does my change cost?
   cartwheel compare r=1,w=1 -- --zones 3 --zone-latency 70ms
 
 Exit codes: 0 every setting kept its guarantees, 1 one did not, 2 a run was inconclusive, 254 bad \
@@ -100,8 +105,18 @@ impl CompareArgs {
     }
 
     fn variant(&self, overrides: &Overrides, binary: &OsString) -> Result<Variant, BadArguments> {
+        // Simulated nodes are part of their harness, so the other binary runs the whole campaign.
+        let mut pairs = overrides.0.clone();
+        let mut simulator = None;
+        if self.on == "simulator"
+            && let Some(at) = pairs.iter().position(|(name, _)| name == "binary")
+        {
+            let pinned = pin_harness(pairs.remove(at).1.as_ref());
+            simulator = Some(pinned.map_err(|why| BadArguments(format!("{why:#}")))?);
+        }
+
         let mut flags = self.flags.clone();
-        flags.extend(overrides.0.iter().map(|(name, value)| format!("--{name}={value}")));
+        flags.extend(pairs.iter().map(|(name, value)| format!("--{name}={value}")));
         let mut names = flags.iter().filter_map(|flag| flag.split('=').next());
         if let Some(reserved) = names.find(|name| RESERVED_FLAGS.contains(name)) {
             return Err(BadArguments(format!(
@@ -123,7 +138,7 @@ impl CompareArgs {
             let refused = |why| BadArguments(format!("{why:#}"));
             crate::runner::simulated::settings(&spec, &plan).map_err(refused)?;
         }
-        Ok(Variant { name: overrides.name(&spec), flags, spec })
+        Ok(Variant { name: overrides.name(&spec), flags, spec, simulator })
     }
 }
 

@@ -59,11 +59,12 @@ pub(super) fn delays() -> String {
     )
 }
 
-/// Returns a curve for each setting whose quorums or cluster differ from the earlier ones.
+/// Returns a curve for each setting whose quorums or cluster differ from the earlier ones. The
+/// trials run this binary's core, so they say nothing about another binary's simulator.
 pub(super) fn curves(variants: &[Variant], seed: u64, stop: &Stop) -> anyhow::Result<Vec<Curve>> {
     let mut plans = Vec::new();
     let mut seen = Vec::new();
-    for Variant { name, spec, .. } in variants {
+    for Variant { name, spec, .. } in variants.iter().filter(|it| it.simulator.is_none()) {
         let plan = spec.plan(seed)?;
         let latency = plan.zone_latency.clone();
         let cluster = (spec.quorums_of_clients(), spec.nodes, spec.zones, plan.spread, latency);

@@ -59,6 +59,8 @@ struct Variant {
     /// The flags of `campaign`, without a seed.
     flags: Vec<String>,
     spec: CampaignSpec,
+    /// The binary of `binary=FILE`, if it runs the campaigns in its own simulator.
+    simulator: Option<PinnedBinary>,
 }
 
 /// The part of a campaign's `results.json` that is needed here.
@@ -187,7 +189,11 @@ impl Variant {
         store: &str,
         stop: &Stop,
     ) -> anyhow::Result<Option<Run>> {
-        let run = Run { seed, command: self.spec.command(seed), ..Run::default() };
+        let (binary, command) = match &self.simulator {
+            Some(other) => (other.path(), self.spec.command_of(other.source(), seed)),
+            None => (binary, self.spec.command(seed)),
+        };
+        let run = Run { seed, command, ..Run::default() };
         let flags = [self.flags.clone(), vec![format!("--seed={seed}")]].concat();
         let Some(output) =
             child::run_campaign(binary, &flags, &dir.join(store), stop, None).await?

@@ -38,7 +38,7 @@ fn run_with(flags: &str, edit: impl FnOnce(&mut CampaignPlan)) -> Run {
     edit(&mut plan);
     let context = RunContext::create(&spec, None).expect("a directory");
     let verdict = simulated::run(&spec, &plan, &context).expect("a verdict").verdict;
-    let variant = Variant { name: String::new(), flags: Vec::new(), spec };
+    let variant = Variant { name: String::new(), flags: Vec::new(), spec, simulator: None };
     variant.read(seed, Some(verdict), context.dir.path()).expect("results")
 }
 
