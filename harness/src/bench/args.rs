@@ -115,7 +115,7 @@ pub struct BenchArgs {
     #[arg(short, long, help_heading = "Workload")]
     pub w: Option<u8>,
     /// Use a strict quorum, in which fallback replicas do not count
-    #[arg(long, help_heading = "Workload")]
+    #[arg(long, hide_short_help = true, help_heading = "Workload")]
     pub strict: bool,
     /// Number of nodes to start
     #[arg(long, default_value_t = 3, value_name = "N",
