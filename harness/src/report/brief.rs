@@ -5,7 +5,8 @@ use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCaseStatus, TestSuite};
 
 use super::{
-    Explained, Summary, audit, history::History, junit, markdown, property::Status, statistics,
+    Explained, Summary, audit, history::History, junit, markdown, monitors, property::Status,
+    statistics,
 };
 use crate::run_dir::RunDir;
 
@@ -28,6 +29,7 @@ fn violations(judged: &Judged<impl Explained>) -> String {
     let writable = judged.always_writable.clone().unwrap_or_default();
     let mut properties = judged.check.properties(&History::default(), &writable);
     properties.extend(statistics::objectives(judged));
+    properties.extend(judged.monitors.iter().map(|found| monitors::property(found, true)));
     properties.extend(judged.ending.audit.iter().flat_map(|found| audit::properties(found, true)));
     properties.retain(|property| property.status == Status::Violated);
     let sentences = properties.into_iter().map(|property| property.sentence);

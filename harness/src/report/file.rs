@@ -88,9 +88,7 @@ pub fn check_file(
     require: &[Required],
     on_violation: impl FnOnce(&str),
 ) -> serde_json::Result<Checked> {
-    let mut record = Record::read(path);
-    record.setup.require.retain(|property| !require.contains(property));
-    record.setup.require.extend(require);
+    let record = Record::read(path, require);
     let is_cas = record.setup.workload.is_some_and(Workload::is_cas);
     let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
     let is_guess = checker.is_none() && record.setup.workload.is_none();

@@ -17,6 +17,7 @@ mod history;
 pub(crate) mod junit;
 pub(crate) mod markdown;
 mod measurements;
+mod monitors;
 mod page;
 mod pattern;
 mod property;

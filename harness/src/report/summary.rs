@@ -19,6 +19,7 @@ use super::{
     audit, count_faults,
     explained::{Diagnosis, Explained, Finished, Row},
     history::{Counts, History},
+    monitors,
     property::{self, Property, Status},
     statistics::{self, Statistics},
     story::Story,
@@ -77,6 +78,10 @@ impl Summary {
         let writable = always_writable.clone().unwrap_or_default();
         summary.properties = check.properties(history, &writable);
         summary.properties.extend(statistics::objectives(judged));
+        let is_conclusive = totals.error.is_none();
+        summary
+            .properties
+            .extend(judged.monitors.iter().map(|it| monitors::property(it, is_conclusive)));
         if totals.verdict != Verdict::Invalid {
             summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));
         }
@@ -90,6 +95,7 @@ impl Summary {
         }
 
         summary.diagnosis = check.diagnose(history, &writable, traces);
+        judged.monitors.iter().for_each(|found| monitors::explain(found, &mut summary.diagnosis));
         if let Some(found) = &ending.audit {
             let after_losses = summary.properties.len().min(1);
             let properties = audit::properties(found, totals.error.is_none());

@@ -94,7 +94,7 @@ pub(super) fn check_history(
         context.report_violation(Totals { verdict: Verdict::Invalid, ..unchecked }, what);
     }
 
-    let mut record = Record::read(&history);
+    let mut record = Record::read(&history, &[]);
     // The events that reached the disk may still prove a violation, and so may the lost last one.
     if let Err(error) = written {
         ending

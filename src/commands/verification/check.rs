@@ -47,14 +47,9 @@ pub(crate) struct Args {
     /// that of the campaign's workload, or cart]
     #[arg(long, value_parser = parse_checker)]
     checker: Option<Checker>,
-    /// Make the verdict unknown unless these were judged: availability,copies
-    #[arg(
-        long,
-        value_enum,
-        value_name = "PROPERTY",
-        value_delimiter = ',',
-        hide_possible_values = true
-    )]
+    /// Make the verdict unknown unless these were judged: availability, copies, or a monitor such
+    /// as 'strict reads are monotonic'
+    #[arg(long, value_name = "PROPERTY", value_delimiter = ',')]
     require: Vec<Required>,
     /// For cas-register, the value before the first write: a JSON scalar or an EDN keyword
     /// [default: null]
@@ -98,8 +93,11 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         }
         (_, Some(_)) => return Err(Failure::arguments("--initial needs --checker cas-register")),
     };
-    if args.require.contains(&Required::Copies) && !matches!(checker, None | Some(Checker::Cart)) {
-        return Err(Failure::arguments("--require copies needs --checker cart"));
+    if let Some(property) = args.require.iter().find(|it| **it != Required::Availability)
+        && !matches!(checker, None | Some(Checker::Cart))
+    {
+        let name = <&str>::from(*property);
+        return Err(Failure::arguments(format!("--require {name} needs --checker cart")));
     }
     if !args.require.is_empty() && matches!(checker, Some(Checker::Set | Checker::SetFull(_))) {
         return Err(Failure::arguments("--require needs --checker cart or writable"));

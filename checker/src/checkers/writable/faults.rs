@@ -90,6 +90,12 @@ pub fn is_known_fault(begin: &str, end: &str) -> bool {
     known_end(begin) == Some(end)
 }
 
+/// Returns whether an event begins or follows up a fault that may destroy data on a disk.
+pub fn may_lose_disk(f: &str) -> bool {
+    let mut faults = PERSISTENT.iter().filter(|(begin, end)| [*begin, *end].contains(&f));
+    faults.any(|(begin, _)| !["join", "leave", "weight"].contains(begin))
+}
+
 /// Returns the event that ends or follows up a known fault.
 pub(super) fn known_end(begin: &str) -> Option<&'static str> {
     TRANSIENT.iter().chain(&PERSISTENT).find(|(known, _)| *known == begin).map(|(_, end)| *end)

@@ -35,7 +35,7 @@ mod tests;
 use std::borrow::Borrow;
 
 pub use excuses::{Excuse, OVERLOAD_RECOVERY_NS, RECONNECT_NS, RECOVERY_NS, STALL, Stall};
-pub use faults::is_known_fault;
+pub use faults::{is_known_fault, may_lose_disk};
 pub use kinds::{ClientKind, ERROR_KIND, ErrorKind, HTTP, PINNED, VIA, is_http};
 pub use quorums::{Quorums, SloppyQuorum};
 pub use results::{AfterOverload, Refused, Writable};

@@ -8,19 +8,21 @@ use std::{
     borrow::Borrow,
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    str::FromStr,
 };
 
 use cartwheel_checker::{
     Event, Process, ReadError, Verdict, cart, cas_register,
     writable::{self, Quorums, Writable},
 };
+use cartwheel_monitors::Guarantee;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     audit::Audit,
     driver::{
-        CampaignPlan, Check, Cutovers, Run, SlaResults, Totals, WriteGapResults, evidence,
-        write_gap::Gaps,
+        CampaignPlan, Check, Cutovers, Monitored, Run, SlaResults, Totals, WriteGapResults,
+        evidence, write_gap::Gaps,
     },
     fault::NodeNumber,
     history::{History, Recorder, read_events},
@@ -31,15 +33,19 @@ use crate::{
 const SETUP: &str = "setup";
 /// The event whose value is an [`Ending`].
 const END: &str = "end";
+/// Why a monitor has no verdict.
+const NOT_EXERCISED: &str = "no request exercised it";
 
 /// A property that must have been judged for a valid verdict.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(try_from = "String", into = "&str")]
 pub enum Required {
-    /// Writes succeed whenever a quorum is available
+    /// Writes succeed whenever a quorum is available.
     Availability,
-    /// Every acknowledged addition is on W disks
+    /// Every acknowledged addition is on W disks.
     Copies,
+    /// The guarantee of a monitor, which runs only if it is required.
+    Monitor(Guarantee),
 }
 
 /// How a history must be judged. It is decided before the first operation.
@@ -121,6 +127,8 @@ pub struct Record {
     pub writable: Option<Writable>,
     /// The gaps between acknowledged writes; `None` if the setup does not limit them.
     pub write_gap: Option<WriteGapResults>,
+    /// The results of the required monitors.
+    pub monitors: Vec<Monitored>,
     /// Why the history is malformed or incomplete.
     pub error: Option<String>,
 }
@@ -137,6 +145,9 @@ pub struct Judged<C = cart::Results> {
     /// Whether the gaps between acknowledged writes stayed within their limit, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_gap: Option<WriteGapResults>,
+    /// The results of the required monitors.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub monitors: Vec<Monitored>,
     /// The harness's observations.
     #[serde(flatten)]
     pub ending: Ending,
@@ -159,7 +170,43 @@ impl Required {
         match self {
             Self::Availability => format!("availability was not judged: {why}"),
             Self::Copies => format!("copies were not judged: {why}"),
+            Self::Monitor(guarantee) => format!("'{}' was not judged: {why}", guarantee.name()),
         }
+    }
+
+    /// Whether it is the guarantee of a monitor.
+    pub fn is_monitor(&self) -> bool {
+        matches!(self, Self::Monitor(_))
+    }
+}
+
+impl From<Required> for &str {
+    fn from(property: Required) -> Self {
+        match property {
+            Required::Availability => "availability",
+            Required::Copies => "copies",
+            Required::Monitor(guarantee) => guarantee.name(),
+        }
+    }
+}
+
+impl FromStr for Required {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let monitors = Guarantee::ALL.iter().copied().map(Self::Monitor);
+        let mut all = [Self::Availability, Self::Copies].into_iter().chain(monitors);
+        let names: Vec<&str> = all.clone().map(Into::into).collect();
+        all.find(|property| <&str>::from(*property) == name)
+            .ok_or_else(|| cartwheel_args::unknown_name("property", name, &names))
+    }
+}
+
+impl TryFrom<String> for Required {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        name.parse()
     }
 }
 
@@ -237,10 +284,16 @@ impl Ending {
 }
 
 impl Record {
-    /// Reads a history file. If that fails, `error` says why.
-    pub fn read(path: &Path) -> Self {
+    /// Reads a history file, and requires these properties besides those of its setup. If that
+    /// fails, `error` says why.
+    pub fn read(path: &Path, require: &[Required]) -> Self {
         let record = read_events(path).map_err(|error| error.to_string()).map(Self::new);
-        record.unwrap_or_else(Self::malformed)
+        let mut record = record.unwrap_or_else(Self::malformed);
+        record.setup.require.retain(|property| !require.contains(property));
+        record.setup.require.extend(require);
+        // The workload's checker reports an event that cannot be read.
+        record.run_monitors(|| read_events(path).into_iter().flatten().map_while(Result::ok));
+        record
     }
 
     /// Collects the record of these events, and checks their availability.
@@ -252,6 +305,15 @@ impl Record {
     pub fn availability(&self) -> Writable {
         let unjudged = || Writable::unjudged("the history has no setup event with quorums");
         self.writable.clone().unwrap_or_else(unjudged)
+    }
+
+    /// Runs each required monitor in a pass of its own, so that other histories cost nothing.
+    fn run_monitors<I: Iterator<Item = Event>>(&mut self, events: impl Fn() -> I) {
+        for &guarantee in Guarantee::ALL {
+            if self.setup.require.contains(&Required::Monitor(guarantee)) {
+                self.monitors.push(Monitored::new(guarantee, events()));
+            }
+        }
     }
 
     /// Returns the verdict on the gaps, as far as the rest of the history supports it.
@@ -317,7 +379,7 @@ impl Record {
         // A stall is recorded only when it is over, so an incomplete history may lack an excuse.
         let write_gap = gaps.map(Gaps::judge);
         Ok(match unreadable.map_or(ending, |error| Err(error.to_string())) {
-            Ok(ending) => Self { setup, ending, writable, write_gap, error: None },
+            Ok(ending) => Self { setup, ending, writable, write_gap, ..Self::default() },
             Err(error) => {
                 let writable = writable.map(|_| Writable::unjudged("the history is incomplete"));
                 Self { setup, writable, write_gap, ..Self::malformed(error) }
@@ -339,7 +401,7 @@ impl<C: Check> Judged<C> {
         let needs_availability = record.setup.require.contains(&Required::Availability);
         let always_writable =
             if needs_availability { Some(record.availability()) } else { record.writable };
-        let Record { setup, mut ending, error: malformed, .. } = record;
+        let Record { setup, mut ending, monitors, error: malformed, .. } = record;
         if setup.fresh_reads {
             check.require_fresh_reads();
         }
@@ -381,9 +443,10 @@ impl<C: Check> Judged<C> {
         verdict = verdict.and(Verdict::from_bool(!ending.audit.iter().any(Audit::has_violation)));
         verdict = verdict.and(ending.sla.as_ref().map_or(Verdict::Valid, |sla| sla.valid));
         verdict = verdict.and(write_gap.as_ref().map_or(Verdict::Valid, |gap| gap.valid));
+        verdict = monitors.iter().map(Monitored::verdict).fold(verdict, Verdict::and);
 
         *check.conclusion_mut().0 = verdict;
-        Self { check, always_writable, write_gap, ending, require: setup.require }
+        Self { check, always_writable, write_gap, monitors, ending, require: setup.require }
     }
 
     /// Returns the overall verdict and the main counts.
@@ -404,6 +467,9 @@ impl<C: Check> Judged<C> {
             let why = self.ending.copies_not_judged();
             totals.not_judged.extend(why.map(|why| Required::Copies.note(&why)));
         }
+        let idle = self.monitors.iter().filter(|found| found.verdict() == Verdict::Unknown);
+        let note = |found: &Monitored| Required::Monitor(found.guarantee).note(NOT_EXERCISED);
+        totals.not_judged.extend(idle.map(note));
         totals
     }
 
@@ -422,6 +488,11 @@ impl<C: Check> Judged<C> {
             Required::Copies => {
                 Some(format!("--require copies, but {}", self.ending.copies_not_judged()?))
             }
+            Required::Monitor(guarantee) => {
+                let found = self.monitors.iter().find(|found| found.guarantee == *guarantee)?;
+                let is_idle = found.verdict() == Verdict::Unknown;
+                is_idle.then(|| format!("--require '{}', but {NOT_EXERCISED}", guarantee.name()))
+            }
         });
         required
             .or_else(|| self.ending.sla.as_ref()?.error.clone())
@@ -432,12 +503,21 @@ impl<C: Check> Judged<C> {
 impl Judgement {
     /// Judges a history that begins with a [`Setup`] and ends with an [`Ending`].
     pub fn of(history: &History) -> Self {
-        let record = Record::new(history.outline().map(Ok));
+        let mut record = Record::new(history.outline().map(Ok));
+        record.run_monitors(|| history.to_events().into_iter());
         if record.setup.workload.is_some_and(Workload::is_cas) {
             let check = cas_register::check(&history.to_events());
             Self::Registers(Box::new(Judged::new(check, record)))
         } else {
             Self::Carts(Box::new(Judged::new(history.check(), record)))
+        }
+    }
+
+    /// The results of the required monitors.
+    pub fn monitors(&self) -> &[Monitored] {
+        match self {
+            Self::Carts(judged) => &judged.monitors,
+            Self::Registers(judged) => &judged.monitors,
         }
     }
 

@@ -41,6 +41,9 @@ impl CampaignSpec {
         {
             return Err(BadArguments(format!("--require copies cannot be met, because {why}")));
         }
+        if self.args.require.iter().any(Required::is_monitor) && !plan.workload.has_carts() {
+            return Err(BadArguments("--require with a monitor needs a workload of carts".into()));
+        }
         Ok(())
     }
 

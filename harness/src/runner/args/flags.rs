@@ -199,15 +199,9 @@ pub struct CampaignArgs {
     /// default is then 7 nodes, sloppy library clients that fail over, and a standard schedule
     #[arg(long, help_heading = "Workload")]
     pub measure: bool,
-    /// Make the verdict unknown unless these were judged: availability,copies
-    #[arg(
-        long,
-        value_enum,
-        value_name = "PROPERTY",
-        value_delimiter = ',',
-        hide_possible_values = true,
-        help_heading = "Workload"
-    )]
+    /// Make the verdict unknown unless these were judged: availability, copies, or a monitor such
+    /// as 'strict reads are monotonic'
+    #[arg(long, value_name = "PROPERTY", value_delimiter = ',', help_heading = "Workload")]
     pub require: Vec<Required>,
     /// Timeout of each operation
     #[arg(long, default_value = "2s", value_name = "DURATION",

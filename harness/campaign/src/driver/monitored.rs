@@ -1,0 +1,157 @@
+//! Monitors on a history: the adapter from its events, for campaigns, `check` and the simulator.
+
+use cartwheel_checker::{
+    Event, EventType, Process, Verdict, cart::CartValue, writable::may_lose_disk,
+};
+use cartwheel_monitors::{Finding, Guarantee, Id, Outcome, Request, Watcher};
+use serde::{Serialize, Serializer};
+
+/// What the monitor of one guarantee found in a history.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Monitored {
+    /// The guarantee.
+    #[serde(serialize_with = "name")]
+    pub guarantee: Guarantee,
+    /// The number of requests that exercised it and met it.
+    pub checked_count: u64,
+    /// The first violation in each cart, in the order of the history.
+    pub violations: Vec<MonitorViolation>,
+}
+
+/// A request that violated a guarantee.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MonitorViolation {
+    /// The request's cart.
+    pub cart: String,
+    /// The addition that the monitor named.
+    pub add_id: String,
+    /// The index of the request's completion.
+    pub index: u64,
+    /// The time of that event.
+    pub time_ns: i64,
+    /// The monitor's explanation.
+    pub why: String,
+}
+
+impl Monitored {
+    /// Runs a monitor. It skips malformed events, which the workload's checker reports.
+    pub(super) fn new(guarantee: Guarantee, events: impl Iterator<Item = Event>) -> Self {
+        let mut found = Self { guarantee, checked_count: 0, violations: Vec::new() };
+        let mut watcher = Watcher::new(guarantee);
+        for event in events.filter(|event| !event.local) {
+            let Process::Client(client) = event.process else {
+                if may_lose_disk(&event.f) {
+                    watcher.lose_disk();
+                } else if event.f == "quiet" && event.value.name() == Some("reached") {
+                    watcher.converge();
+                }
+                continue;
+            };
+            let Ok(value) = CartValue::from_event(&event) else { continue };
+
+            let outcome = match (event.event_type, &value) {
+                (EventType::Invoke, _) => {
+                    watcher.invoke(value.cart(), request(client, event.strict, &value));
+                    continue;
+                }
+                (EventType::Ok, CartValue::Read { items: Some(items), .. }) => {
+                    Outcome::Read(items.iter().map(|item| Id::from(&*item.add_id)).collect())
+                }
+                (EventType::Ok, CartValue::Read { .. }) | (EventType::Info, _) => Outcome::Unknown,
+                (EventType::Ok, _) => Outcome::Written,
+                (EventType::Fail, _) => Outcome::Failed,
+            };
+            match watcher.complete(client, &outcome) {
+                Finding::Nothing => {}
+                Finding::Holds => found.checked_count += 1,
+                Finding::Violated { id, why } => found.violations.push(MonitorViolation {
+                    cart: value.cart().to_owned(),
+                    add_id: id.to_string(),
+                    index: event.index,
+                    time_ns: event.time,
+                    why,
+                }),
+            }
+        }
+        found
+    }
+
+    /// Returns the verdict, which is unknown if no request exercised the guarantee.
+    pub fn verdict(&self) -> Verdict {
+        if self.violations.is_empty() && self.checked_count == 0 {
+            return Verdict::Unknown;
+        }
+        Verdict::from_bool(self.violations.is_empty())
+    }
+}
+
+fn request(client: u64, is_strict: bool, value: &CartValue) -> Request {
+    let (add, cancel) = match value {
+        CartValue::Add { item, .. } => (Some(item), &[][..]),
+        CartValue::Cancel { add_ids, .. } => (None, &add_ids[..]),
+        CartValue::Change { cancel, add, .. } => (add.as_ref(), &cancel[..]),
+        CartValue::Read { .. } => (None, &[][..]),
+    };
+    Request {
+        client,
+        is_read: matches!(value, CartValue::Read { .. }),
+        is_strict,
+        adds: add.iter().map(|item| Id::from(&*item.add_id)).collect(),
+        removes: cancel.iter().map(|add_id| Id::from(&**add_id)).collect(),
+    }
+}
+
+fn name<S: Serializer>(guarantee: &Guarantee, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(guarantee.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_checker::cart::Item;
+
+    use super::*;
+
+    /// Judges steps such as `+a` and `-a`, which write with an unknown outcome, and `?a` and `?`,
+    /// which read strictly. Any other step is an event of the nemesis.
+    fn verdict(steps: &str) -> Verdict {
+        let mut events = Vec::new();
+        for step in steps.split(' ') {
+            let cart = "cart".to_owned();
+            let items = step[1..].chars().map(|id| Item::new(id, "milk", 1)).collect();
+            let (value, outcome) = match step.split_at(1) {
+                ("+", id) => {
+                    (CartValue::Add { cart, item: Item::new(id, "milk", 1) }, EventType::Info)
+                }
+                ("-", id) => {
+                    (CartValue::Cancel { cart, add_ids: vec![id.into()] }, EventType::Info)
+                }
+                ("?", _) => (CartValue::Read { cart, items: Some(items) }, EventType::Ok),
+                _ => {
+                    events.push(Event::nemesis(step, "reached"));
+                    continue;
+                }
+            };
+            let event = |event_type| Event::cart(event_type, 0, value.clone()).with_strict(true);
+            events.extend([event(EventType::Invoke), event(outcome)]);
+        }
+        Monitored::new(Guarantee::monotonic_reads, events.into_iter()).verdict()
+    }
+
+    #[test]
+    fn only_a_removal_or_a_lost_disk_excuses_a_missing_item() {
+        for (steps, expected) in [
+            ("+a ? ?a", Verdict::Unknown),
+            ("+a ?a -a ?", Verdict::Valid),
+            ("+a ?a -a ? ?a", Verdict::Invalid),
+            ("+a ?a kill join ?", Verdict::Invalid),
+            ("+a ?a ? wipe", Verdict::Invalid),
+            ("+a ?a wipe quiet ?", Verdict::Unknown),
+            ("wipe +a ?a ?", Verdict::Unknown),
+            ("wipe quiet +a ?a ?", Verdict::Invalid),
+        ] {
+            assert_eq!(verdict(steps), expected, "{steps}");
+        }
+    }
+}
