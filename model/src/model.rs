@@ -133,7 +133,7 @@ fn always_properties<S: State>() -> Vec<stateright::Property<ClusterModel<S>>> {
     }
     let conditions = conditions!(
         0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31
-        32 33 34 35 36 37 38 39
+        32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55
     );
     let named = S::PROPERTIES.iter().zip(conditions);
     named.map(|(property, holds)| stateright::Property::always(property.name(), holds)).collect()
@@ -189,7 +189,7 @@ pub trait State: Clone + fmt::Debug + fmt::Display + Eq + Hash + Send + Sync + '
 impl State for World {
     type Action = Action;
 
-    const PROPERTIES: &'static [Property] = &Property::OF_WORLDS;
+    const PROPERTIES: &'static [Property] = &Property::WITH_MONITORS;
 
     fn actions(&self, actions: &mut Vec<Action>) {
         self.list(actions);

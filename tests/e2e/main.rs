@@ -30,6 +30,7 @@ mod layouts;
 mod listing;
 mod logs;
 mod members;
+mod monitors;
 mod quorums;
 mod reaping;
 mod reference;

@@ -17,13 +17,15 @@ use cartwheel_campaign::{
     driver::Stop,
     progress::{Progress, say},
 };
+use cartwheel_monitors::Guarantee;
 use cartwheel_protocol::mutants::{self, Mutant};
 use cartwheel_simulator::REPLICATION_PATHS;
 use uuid::Uuid;
 
 use super::{
-    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, explain, kill_all, play,
-    play_batch,
+    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, explain, kill_all,
+    monitors::{Exercised, parse_monitor},
+    play, play_batch,
 };
 
 /// The time limit for shrinking.
@@ -58,6 +60,11 @@ pub struct SimulateArgs {
     /// property was judged (needs thousands of seeds)
     #[arg(long)]
     pub must_cover: bool,
+    /// Also check these monitors, such as 'strict reads are monotonic'; if no request exercises
+    /// one, the exit code is 2
+    #[arg(long, value_name = "MONITOR", value_delimiter = ',', value_parser = parse_monitor)]
+    #[arg(conflicts_with = "mutants")]
+    pub require: Vec<Guarantee>,
     /// Run one seed; if it fails, shrink and explain the failure
     #[arg(long, conflicts_with = "replay", help_heading = "Reproducing failures")]
     #[arg(conflicts_with_all = BATCH_ONLY)]
@@ -130,7 +137,8 @@ fn parse_shard(text: &str) -> Result<(u64, u64), String> {
 }
 
 /// Runs the requested simulations and prints the results. Returns Jepsen's exit code: 0 if all
-/// passed, 1 if any failed, 2 if none ran, some of `--seeds` were left out or it was stopped.
+/// passed, 1 if any failed, 2 if none ran, some of `--seeds` were left out, a required monitor was
+/// not exercised, or it was stopped.
 ///
 /// # Errors
 /// Fails if the mutant is unknown or not compiled in, or a scenario cannot be loaded.
@@ -143,10 +151,10 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     if let Some(path) = &args.replay {
         let scenario = Scenario::read(path)?;
         scenario.check_layout().with_context(|| path.display().to_string())?;
-        return Ok(args.play_one(&scenario, mutant));
+        return Ok(args.play_one(scenario, mutant));
     }
     if let Some(number) = args.seed {
-        return Ok(args.play_one(&Seed { number, fork: args.fork }.scenario(), mutant));
+        return Ok(args.play_one(Seed { number, fork: args.fork }.scenario(), mutant));
     }
 
     let seeds = args.seeds.clone().map_or_else(fresh_seeds, |SeedRange(seeds)| seeds);
@@ -159,7 +167,8 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
     let shard = args.shard;
     let within = args.time_limit;
-    let batch = Batch { seeds, shard, jobs, within, stop: args.stop.clone(), mutant };
+    let require = args.require.clone();
+    let batch = Batch { seeds, shard, jobs, within, stop: args.stop.clone(), mutant, require };
 
     let mut progress = Progress::new(args.time_limit);
     let mut reported = 0;
@@ -167,7 +176,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
         for (seed, failure) in &summary.failures[reported..] {
             say(&format!("{}: {failure}", args.rerun_command(*seed)));
             if !args.is_violated.swap(true, Ordering::SeqCst) {
-                args.save_failed(&seed.scenario());
+                args.save_failed(&seed.scenario().requiring(&args.require));
             }
         }
         reported = summary.failures.len();
@@ -185,11 +194,27 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
 
     // The first failure is run again to shrink and explain it.
     if let Some((seed, _)) = summary.failures.first() {
-        args.play_one(&seed.scenario(), mutant);
+        args.play_one(seed.scenario(), mutant);
         return Ok(1);
     }
-    let is_unfinished = left.is_some() || summary.clusters == 0 || args.stop.is_requested();
+    let is_exercised = report_monitors(args.require.iter().map(|it| it.name()), &summary.exercised);
+    let is_unfinished =
+        !is_exercised || left.is_some() || summary.clusters == 0 || args.stop.is_requested();
     Ok(if is_unfinished { 2 } else { u8::from(!uncovered.is_empty()) })
+}
+
+/// Says how often each of these monitors held. Returns whether all were exercised.
+fn report_monitors<'a>(names: impl Iterator<Item = &'a str>, exercised: &Exercised) -> bool {
+    let mut are_exercised = true;
+    for name in names {
+        if let Some(count @ 1..) = exercised.get(name) {
+            say(&format!("  monitor  {name}: held in {count} requests"));
+        } else {
+            say(&format!("unknown: no request exercised '{name}'"));
+            are_exercised = false;
+        }
+    }
+    are_exercised
 }
 
 /// Returns a seed range with a random start that is short enough to type.
@@ -236,7 +261,7 @@ impl SimulateArgs {
 
     /// Returns the command that reruns a seed.
     fn rerun_command(&self, seed: Seed) -> String {
-        format!("{} --seed {seed}{}", self.command(), self.with_mutant())
+        format!("{} --seed {seed}{}", self.command(), self.with_checks())
     }
 
     /// Returns the start of a command that runs the same code again.
@@ -252,8 +277,16 @@ impl SimulateArgs {
         self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
     }
 
+    /// Returns the flags that a seed needs to give the same result. A file has its own monitors.
+    fn with_checks(&self) -> String {
+        let mut flags = self.with_mutant();
+        flags.extend(self.require.iter().map(|it| format!(" --require '{}'", it.name())));
+        flags
+    }
+
     /// Runs one scenario. If it fails, saves, shrinks and explains it. Returns the exit code.
-    fn play_one(&self, scenario: &Scenario, mutant: Option<Mutant>) -> u8 {
+    fn play_one(&self, scenario: Scenario, mutant: Option<Mutant>) -> u8 {
+        let scenario = &scenario.requiring(&self.require);
         let played = play(scenario, mutant);
         let number = scenario.seed;
         let fork = scenario.fork;
@@ -270,7 +303,8 @@ impl SimulateArgs {
             if scenario.operations.as_ref().is_some_and(Vec::is_empty) {
                 say("the scenario has no client operations, so no request was checked");
             }
-            return 0;
+            let names = scenario.require.iter().map(String::as_str);
+            return if report_monitors(names, &played.exercised) { 0 } else { 2 };
         };
 
         self.is_violated.store(true, Ordering::SeqCst);
@@ -301,7 +335,7 @@ impl SimulateArgs {
         let count = (left.end - left.start - shard).div_ceil(shards);
         let why = if self.stop.is_requested() { "an interrupt" } else { "--time-limit" };
         let time_limit = cartwheel_args::format_duration(self.time_limit);
-        let mut flags = format!("--seeds {left:?} --time-limit {time_limit}{}", self.with_mutant());
+        let mut flags = format!("--seeds {left:?} --time-limit {time_limit}{}", self.with_checks());
         if shards > 1 {
             flags += &format!(" --shard {}/{shards}", shard + 1);
         }

@@ -346,6 +346,7 @@ impl Scenario {
             schedule,
             operations: None,
             deployment: Vec::new(),
+            require: Default::default(),
         }
     }
 }

@@ -10,7 +10,7 @@ use cartwheel_simulator::{Cluster as Simulation, panics};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::Scenario;
+use crate::{Scenario, monitors::parse_monitor};
 
 /// The size of the largest file. One with all operations of a generated scenario has a few MiB.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -58,6 +58,9 @@ impl Scenario {
         }
         let scenario: Self = serde_json::from_str(text)?;
         check_numbers("", &serde_json::to_value(&scenario)?)?;
+        for name in &scenario.require {
+            parse_monitor(name).map_err(anyhow::Error::msg)?;
+        }
         scenario.check_cluster()?;
         scenario.check_operations()?;
         Ok(scenario)

@@ -22,6 +22,7 @@ mod draw;
 mod driver_limits;
 mod explain;
 mod file;
+mod monitors;
 mod mutants;
 mod play;
 mod scenario;

@@ -28,6 +28,7 @@ use cartwheel_simulator::{
 use super::{
     Scenario, Shares,
     availability::{Availability, adds},
+    monitors::{self, Exercised},
     subject,
 };
 use crate::simulated_cluster::{Covered, Moments, SimulatedCluster};
@@ -43,6 +44,8 @@ pub struct Played {
     pub faults: Vec<(&'static str, u64)>,
     /// How much of each property that has excuses was judged.
     pub shares: Shares,
+    /// How often each required monitor was exercised.
+    pub exercised: Exercised,
     /// The use of each replication path during each nemesis's faults.
     pub covered: Covered,
     /// When each nemesis first coincided with each replication path.
@@ -178,7 +181,7 @@ pub(super) fn play_with(
     let recorder = Recorder::in_memory();
     let plan = &scenario.plan();
     let workload = Some(plan.workload);
-    Setup { workload, ..Setup::default() }.record(&recorder);
+    Setup { workload, require: scenario.monitors(), ..Setup::default() }.record(&recorder);
 
     // A panic is reported as a failure of the scenario, like any other finding.
     let drive = || panics::catch(|| cluster.drive(plan, &recorder, &Stop::default()));
@@ -194,6 +197,7 @@ pub(super) fn play_with(
     let history = recorder.into_history();
     let mut faults = Vec::new();
     let mut shares = Shares::default();
+    let mut exercised = Exercised::new();
     let mut behaviour = cluster.simulation().behaviour().cloned();
     let failure = match run {
         Err(panic) => {
@@ -216,6 +220,9 @@ pub(super) fn play_with(
             let availability = Availability::of(scenario, &simulation, &history);
             let judgement = Judgement::of(&history);
             shares = Shares::of(&availability.writes, &intervals, &judgement, simulation.counts());
+            exercised.extend(
+                judgement.monitors().iter().map(|it| (it.guarantee.name(), it.checked_count)),
+            );
             first_finding(scenario, &history, judgement, availability.refused)
         }
     };
@@ -240,6 +247,7 @@ pub(super) fn play_with(
         counts: simulation.counts(),
         faults,
         shares,
+        exercised,
         covered: cluster.covered(),
         moments: cluster.moments(),
         lasted: Duration::from_micros(simulation.now_us()),
@@ -310,6 +318,7 @@ fn first_finding(
     match judgement {
         Judgement::Carts(judged) => cart_anomaly(scenario, history, &judged.check)
             .or_else(|| Some(Failure::new(Kind::Refused, refused?)))
+            .or_else(|| judged.monitors.iter().find_map(|it| monitors::failure(scenario, it)))
             .or_else(|| unclassified_violation(scenario, &judged.check))
             .or_else(|| no_convergence(&judged))
             .or_else(|| idle_carts(scenario, history, &judged.check))

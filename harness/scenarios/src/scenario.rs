@@ -1,7 +1,13 @@
 //! Scenarios: the cluster, its network and disks, its clients and its faults, generated from a seed
 //! or read from a file.
 
-use std::{collections::BTreeMap, fmt, num::NonZeroU64, str::FromStr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    num::NonZeroU64,
+    str::FromStr,
+    time::Duration,
+};
 
 use cartwheel_campaign::{
     driver::{CampaignPlan, PlannedOperation},
@@ -42,6 +48,9 @@ pub struct Scenario {
     /// The steps of a deployment, which runs on machines of its own once the campaign has passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deployment: Vec<Step>,
+    /// The names of the monitors that judge its history, if its workload has the built-in carts.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub require: BTreeSet<String>,
 }
 
 /// A fork of a run: from a given time on, delays, losses and crashes use a different seed.

@@ -16,12 +16,16 @@ use std::{
 };
 
 use cartwheel_campaign::driver::Stop;
+use cartwheel_monitors::Guarantee;
 use cartwheel_protocol::{ReplicationPath, mutants::Mutant};
 use cartwheel_simulator::{Counts, REPLICATION_PATHS};
 use parking_lot::Mutex;
 
 use super::{Failure, Fork, Kind, Played, Scenario, Shares, draw::drawn_nemeses, play};
-use crate::simulated_cluster::{Covered, Moments};
+use crate::{
+    monitors::Exercised,
+    simulated_cluster::{Covered, Moments},
+};
 
 /// A batch of seeds to run.
 #[derive(Clone, Debug)]
@@ -38,6 +42,8 @@ pub struct Batch {
     pub stop: Stop,
     /// The mutant that the nodes run, if any.
     pub mutant: Option<Mutant>,
+    /// The monitors that judge each history.
+    pub require: Vec<Guarantee>,
 }
 
 /// The aggregated results of a batch.
@@ -57,6 +63,8 @@ pub struct Summary {
     pub covered: Covered,
     /// How much of each property that has excuses was judged.
     pub shares: Shares,
+    /// How often each required monitor was exercised.
+    pub exercised: Exercised,
     /// The failing seeds, with their failures.
     pub failures: Vec<(Seed, Failure)>,
     /// The range with which the same shard runs the seeds that were left out, if there are any.
@@ -109,6 +117,7 @@ struct Result {
     covered: Covered,
     moments: Moments,
     shares: Shares,
+    exercised: Exercised,
     failure: Option<Failure>,
 }
 
@@ -133,7 +142,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                         return;
                     }
                     let seed = Seed { number: seed, fork: None };
-                    let result = play_seed(seed, batch.mutant);
+                    let result = play_seed(seed, batch);
                     let mut seen = seen.lock();
                     let rare = seen.rare(&result.moments);
                     drop(seen);
@@ -142,7 +151,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                     for number in 1..=FORKS {
                         let Some(from_us) = rare else { break };
                         let fork = Some(Fork { from_us, number });
-                        let _ = sender.send(play_seed(Seed { fork, ..seed }, batch.mutant));
+                        let _ = sender.send(play_seed(Seed { fork, ..seed }, batch));
                     }
                 }
             });
@@ -163,10 +172,10 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
     summary
 }
 
-fn play_seed(seed: Seed, mutant: Option<Mutant>) -> Result {
-    let Played { lasted, counts, faults, covered, moments, shares, failure, .. } =
-        play(&seed.scenario(), mutant);
-    Result { seed, lasted, counts, faults, covered, moments, shares, failure }
+fn play_seed(seed: Seed, batch: &Batch) -> Result {
+    let Played { lasted, counts, faults, covered, moments, shares, exercised, failure, .. } =
+        play(&seed.scenario().requiring(&batch.require), batch.mutant);
+    Result { seed, lasted, counts, faults, covered, moments, shares, exercised, failure }
 }
 
 impl Seed {
@@ -190,6 +199,9 @@ impl Summary {
         self.lasted += result.lasted;
         self.counts = self.counts.and(result.counts);
         self.shares += result.shares;
+        for (name, count) in result.exercised {
+            *self.exercised.entry(name).or_default() += count;
+        }
         for (name, count) in result.faults {
             *self.faults.entry(name).or_default() += count;
         }

@@ -42,6 +42,7 @@ fn the_first_seeds_pass() {
         within: Duration::from_secs(600),
         stop: Stop::default(),
         mutant: None,
+        require: Vec::new(),
     };
     let summary = play_batch(&batch, |_| {});
     assert_eq!(summary.clusters, SEEDS);
@@ -99,8 +100,15 @@ fn recording_has_what_clients_get() {
 fn sharded_batches_run_each_seed_once() {
     let play = |shard| {
         let within = Duration::from_secs(600);
-        let batch =
-            Batch { seeds: 0..3, shard, jobs: 1, within, stop: Stop::default(), mutant: None };
+        let batch = Batch {
+            seeds: 0..3,
+            shard,
+            jobs: 1,
+            within,
+            stop: Stop::default(),
+            mutant: None,
+            require: Vec::new(),
+        };
         play_batch(&batch, |_| {}).clusters
     };
     assert_eq!([play((0, 2)), play((1, 2))], [2, 1]);
@@ -116,6 +124,7 @@ fn stopped_batch_says_where_its_shard_continues() {
         within: Duration::from_secs(600),
         stop: stop.clone(),
         mutant: None,
+        require: Vec::new(),
     };
     let summary = play_batch(&batch, |_| stop.request());
     assert_eq!(summary.left, Some(5 + 3 * summary.clusters..1_000_000));

@@ -1,6 +1,9 @@
 //! Sets of properties.
 
-use std::ops::BitOrAssign;
+use std::{
+    hash::{Hash as _, Hasher},
+    ops::BitOrAssign,
+};
 
 use crate::Property;
 
@@ -22,7 +25,27 @@ impl PropertySet {
 
 impl From<Property> for PropertySet {
     fn from(property: Property) -> Self {
-        Self(1 << property as u32)
+        let mut position = Position(0);
+        property.hash(&mut position);
+        Self(1 << position.finish())
+    }
+}
+
+/// Numbers the properties without a search, since an enum with a field cannot be cast. A derived
+/// hash consists of discriminants, whose sum is distinct because only the last variant has a field.
+struct Position(u64);
+
+impl Hasher for Position {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 += bytes.iter().copied().map(u64::from).sum::<u64>();
+    }
+
+    fn write_isize(&mut self, discriminant: isize) {
+        self.0 += discriminant as u64;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
     }
 }
 

@@ -231,7 +231,7 @@ impl Preset {
     pub fn properties(&self) -> Vec<Property> {
         match &self.plan {
             Plan::World(plan) => {
-                let mut checked = Property::OF_WORLDS.to_vec();
+                let mut checked = Property::WITH_MONITORS.to_vec();
                 checked.retain(|property| plan.checks(*property));
                 checked
             }
@@ -247,7 +247,7 @@ impl Preset {
         let mut missing = self.unseen(seen, |is_requested| is_requested || !is_waived);
 
         let mut required = self.properties();
-        required.retain(|it| Property::OPT_IN.contains(it) && !seen.exercised().contains(*it));
+        required.retain(|it| it.is_opt_in() && !seen.exercised().contains(*it));
         missing.extend(required.iter().map(|property| format!("the premise of `{property}`")));
         if self.exercises_nothing(seen) {
             missing.push("a step that exercises a property".into());

@@ -230,7 +230,7 @@ impl Preset {
                 format!("unknown budget `{value}`; {}", suggest_or_list(value, &names))
             })?),
             "drawn" => self.is_drawn = line.flag()?,
-            "expect" => self.expects = Some(line.property(&Property::OF_WORLDS)?),
+            "expect" => self.expects = Some(line.property(&Property::WITH_MONITORS)?),
             "shows" => self.shows.push(Witness::named(value).ok_or_else(|| {
                 let names = Witness::ALL.map(Witness::name);
                 format!("unknown event `{value}`; {}", suggest_or_list(value, &names))
@@ -332,7 +332,11 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "strict-r" => plan.strict_r = Some(line.number()?),
         "strict-w" => plan.strict_w = Some(line.number()?),
         "clock-entries" => plan.clock_entries = Some(line.limit()?),
-        "require" => plan.required.push(line.property(Property::OPT_IN)?),
+        "require" => {
+            let mut opt_in = Property::WITH_MONITORS.to_vec();
+            opt_in.retain(|property| property.is_opt_in());
+            plan.required.push(line.property(&opt_in)?);
+        }
         "no-reduction" => plan.reductions.switch_off(line.value, &Reduction::OF_PRESETS)?,
         "cancelled" => plan.cancelled_bound = line.number()?.into(),
         "other-owners" => plan.others.owners = line.number()?,

@@ -48,7 +48,7 @@ impl Ticks {
                 self.earned |= property;
             }
         }
-        self.checked.sort_by_key(|property| (!Property::OPT_IN.contains(property), *property));
+        self.checked.sort_by_key(|property| (!property.is_opt_in(), *property));
     }
 
     /// Whether any run lost an acknowledged write.

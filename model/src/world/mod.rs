@@ -12,6 +12,7 @@ pub mod client;
 pub mod disk;
 pub(crate) mod ghost;
 pub mod host;
+mod monitors;
 pub mod network;
 pub mod plan;
 pub(crate) mod reap;
@@ -379,7 +380,7 @@ impl World {
             observer.note(Witness::CrashKept);
         }
         self.hosts[at].make_mut().crash(keep);
-        self.fail_attempts_at(at);
+        self.fail_attempts_at(at, observer);
         if loses {
             observer.note(Witness::CrashLost);
             self.mark_dirty();
@@ -394,7 +395,7 @@ impl World {
         self.hosts[at].make_mut().wipe();
         let node = self.setup.nodes[at];
         self.network.make_mut().drop_to(node);
-        self.fail_attempts_at(at);
+        self.fail_attempts_at(at, observer);
         self.count_loss(at);
     }
 

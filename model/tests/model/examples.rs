@@ -42,6 +42,7 @@ fn a_fixed_configuration_passes_and_names_the_property() {
         ("sloppy-stale-read", &["replica-timeout=0"]),
         ("lost-disk", &["w=2"]),
         ("clock-truncation", &["clock-entries=2"]),
+        ("monotonic-reads", &["owners=2", "r=2"]),
     ] {
         let expected = Preset::named(name).and_then(|example| example.expects).expect("an example");
         let (outcome, said) = check(name, settings);
@@ -76,6 +77,13 @@ fn opt_in_properties_are_checked_only_on_request() {
     assert!(!said.contains("✓ no acknowledged write is lost"), "{said}");
     let (outcome, said) = check("last-write", &["require=no acknowledged write is lost"]);
     assert_eq!(outcome, Outcome::Violated, "{said}");
+}
+
+#[test]
+fn a_monitor_that_no_request_exercises_is_no_pass() {
+    let (outcome, said) = check("last-write", &["require=strict reads are monotonic"]);
+    assert_ne!(outcome, Outcome::Holds, "{said}");
+    assert!(said.contains("the premise of `strict reads are monotonic`"), "{said}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ pub struct Monitored {
     /// The guarantee.
     #[serde(serialize_with = "name")]
     pub guarantee: Guarantee,
-    /// The number of requests that exercised it and met it.
+    /// The number of requests that exercised it and met it, besides the final reads.
     pub checked_count: u64,
     /// The first violation in each cart, in the order of the history.
     pub violations: Vec<MonitorViolation>,
@@ -65,7 +65,8 @@ impl Monitored {
             };
             match watcher.complete(client, &outcome) {
                 Finding::Nothing => {}
-                Finding::Holds => found.checked_count += 1,
+                // Replicas that have converged would meet almost any guarantee.
+                Finding::Holds => found.checked_count += u64::from(!event.final_read),
                 Finding::Violated { id, why } => found.violations.push(MonitorViolation {
                     cart: value.cart().to_owned(),
                     add_id: id.to_string(),

@@ -260,7 +260,7 @@ impl WorldPlan {
 
     /// Whether a property is checked: an opt-in property only if the plan requires it.
     pub(crate) fn checks(&self, property: Property) -> bool {
-        !Property::OPT_IN.contains(&property) || self.required.contains(&property)
+        !property.is_opt_in() || self.required.contains(&property)
     }
 
     /// The task of an operation, if its client has one.

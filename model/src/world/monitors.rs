@@ -1,0 +1,69 @@
+//! Monitors in the model: the adapter from the clients' tasks. An item's id is the name of the
+//! operation that wrote it, so that a counterexample adds that write's history.
+
+use cartwheel_monitors::{Finding, Id, Outcome, Request};
+use cartwheel_protocol::object::Object;
+
+use crate::{
+    observer::Observer,
+    property::Property,
+    world::{
+        World,
+        client::{Op, TaskKind, write_name},
+        ghost::id_of,
+    },
+};
+
+impl World {
+    /// Tells the monitors that a task has begun. The ghost must already have recorded a write.
+    pub(super) fn monitor_invocation(&mut self, op: Op) {
+        let task = self.task(op);
+        if self.ghost.watchers.is_empty() || task.kind == TaskKind::AcceptLoss {
+            return;
+        }
+        let removed = self.ghost.write(op).into_iter().flat_map(|it| self.ghost.removed_by(it));
+        let request = Request {
+            client: op.client.into(),
+            is_read: task.kind == TaskKind::Get,
+            is_strict: task.strict,
+            adds: task.additions(op).map(|of| item(self.entry_id(of))).collect(),
+            removes: removed.map(item).collect(),
+        };
+        let key = task.key.to_string();
+        for watcher in &mut self.ghost.make_mut().watchers {
+            watcher.invoke(&key, request.clone());
+        }
+    }
+
+    /// Tells the monitors what the store returned to a read.
+    pub(super) fn monitor_read(&mut self, op: Op, object: &Object, observer: &mut dyn Observer) {
+        if !self.ghost.watchers.is_empty() {
+            let items = object.entries().iter().map(|(_, entry)| item(id_of(entry)));
+            self.monitor_completion(op, &Outcome::Read(items.collect()), observer);
+        }
+    }
+
+    /// Tells the monitors how a task has ended, and records their findings.
+    pub(super) fn monitor_completion(
+        &mut self,
+        op: Op,
+        outcome: &Outcome,
+        observer: &mut dyn Observer,
+    ) {
+        for at in 0..self.ghost.watchers.len() {
+            let ghost = self.ghost.make_mut();
+            let property = Property::Monitored(ghost.watchers[at].guarantee());
+            match ghost.watchers[at].complete(op.client.into(), outcome) {
+                Finding::Nothing => {}
+                Finding::Holds => observer.exercise(property.into()),
+                Finding::Violated { why, .. } => {
+                    ghost.violate(property, format!("In {op}, {why}."))
+                }
+            }
+        }
+    }
+}
+
+fn item(id: u128) -> Id {
+    write_name(id).into()
+}
