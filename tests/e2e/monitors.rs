@@ -9,8 +9,11 @@ use crate::{
 };
 
 const NAME: &str = "strict reads are monotonic";
-/// n1's writes reach only n2, whose read repair is slow to reach the other three owners.
-const SCHEDULE: &str = "tests/system/controls/monotonic-reads.json";
+/// For seconds, n1's writes reach only n2. A read at n2 finds them, and one at n4 does not. The
+/// clients are pinned, because a write that fails over would reach the other owners.
+const CONTROL: &str = "--schedule tests/system/controls/monotonic-reads.json --n 5 \
+    --strict-fraction 1 --add-fraction 0.1 --concurrency 150 --pinned-clients 150 --carts 10 \
+    --cart-size 1";
 
 /// Runs a campaign that requires the monitor, and expects this exit code and text of it and of
 /// `check`. Returns its report.
@@ -27,7 +30,7 @@ fn judge(flags: &str, expected: i32, text: &str) -> String {
 }
 
 fn schedule_fails(flags: &str) {
-    let flags = format!("{flags} --schedule {SCHEDULE} --n 5 --strict-fraction 0.5 --carts 2");
+    let flags = format!("{flags} {CONTROL}");
     let report = judge(&flags, 1, &format!("✗ \"{NAME}\" failed"));
     assert!(report.contains(">monitor in cart-"), "the timeline lacks the violation");
 }
@@ -35,12 +38,31 @@ fn schedule_fails(flags: &str) {
 #[test]
 #[ignore = "slow: runs a live campaign"]
 fn saved_schedule_fails_on_real_nodes() {
-    schedule_fails("--skip-simulator");
+    schedule_fails("--skip-simulator --http-fraction 0");
 }
 
 #[test]
 fn saved_schedule_fails_on_simulated_nodes() {
     schedule_fails("--on simulator");
+}
+
+#[test]
+fn scenario_fails_only_if_it_requires_the_monitor() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let save = dir.path().to_string_lossy();
+    let replay = |file: &str, flags: &[&str]| {
+        cartwheel(&[&["simulate", "--replay", file, "--save", &save], flags].concat())
+    };
+    let scenario = "tests/system/controls/monotonic-reads.scenario.json";
+    assert_eq!(replay(scenario, &[]).0, 0);
+    let saved = format!("{save}/seed-1.json");
+    for (code, said) in [replay(scenario, &["--require", NAME]), replay(&saved, &[])] {
+        assert!(code == 1 && said.contains("a strict read misses"), "{code}: {said}");
+    }
+
+    let (code, said) =
+        replay("model/simulator/seeds/client-never-hedges.json", &["--require", NAME]);
+    assert!(code == 2 && said.contains("no request exercised"), "{code}: {said}");
 }
 
 #[test]
