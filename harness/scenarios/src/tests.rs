@@ -214,6 +214,11 @@ fn a_lost_addition_is_detected_shrunk_explained_and_replayed() {
     assert_eq!(read, shrinking.scenario);
     let report = explain(&read, &shrinking.failure, None);
     assert!(report.contains("stores it") && report.contains("adds"), "{report}");
+
+    // A request has the same name in its arrival, its messages and its response.
+    let is_bare = |word: &str| word.strip_prefix('r').is_some_and(|it| it.parse::<u64>().is_ok());
+    assert!(report.contains("request r") && report.contains("answers r"), "{report}");
+    assert!(!report.split([' ', ':']).any(is_bare), "{report}");
 }
 
 #[test]

@@ -142,13 +142,13 @@ impl Cluster {
             }
             _ => String::new(),
         };
-        self.note_step(host, || format!("{input}{more}"));
+        self.note_step(host, || describe(host, input) + &more);
     }
 
     /// Records the reply to a request for the watched key.
     pub(crate) fn note_reply(&mut self, host: usize, number: u64, response: &Response) {
         if self.watched.as_mut().is_some_and(|watch| watch.asked.remove(&(host, number))) {
-            self.note_step(host, || format!("answers r{number}: {response}"));
+            self.note_step(host, || format!("answers {}: {response}", name(host, number)));
         }
     }
 
@@ -246,6 +246,19 @@ impl Watch {
         shows(stored, self.subject.entry)
             || entries.iter().any(|(_, entry)| matches!(entry, Entry::Value(value) if names(value)))
     }
+}
+
+/// Describes an input of a shard on `host`.
+pub(super) fn describe(host: usize, input: &Input) -> String {
+    if let Input::Request { number, request } = input {
+        return format!("request {} {request}", name(host, *number));
+    }
+    input.to_string()
+}
+
+/// Returns the name by which messages and timers refer to a host's request, such as `r2@n3`.
+fn name(host: usize, number: u64) -> String {
+    format!("r{number}@n{}", host + 1)
 }
 
 /// Formats an id as a UUID.

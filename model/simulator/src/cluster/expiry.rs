@@ -137,7 +137,8 @@ impl Cluster {
         let is_protected = self.expires_at(host, &write.key);
         let age_ms = self.wall_clock_ms().saturating_sub(AddId(write.id).time_ms());
         if matches!(refusal, Some(Refusal::TooOld(_))) && age_ms + MAX_ERROR_MS < PERIOD_MS / 2 {
-            let why = format!("r{number} was refused as too old at an age of {age_ms} ms");
+            let why =
+                format!("a write of {} was refused as too old at an age of {age_ms} ms", write.key);
             let property = Property::ResponsesMatchStorage;
             self.record_violation(Err(Violation { property, about: None, why }));
         }

@@ -13,7 +13,10 @@ use cartwheel_protocol::{
     membership::ClusterTime, queue::Call, record::Stored, request::Response,
 };
 
-use super::{Cluster, Observed, adversary::RELEASE_AT_VIEW, checks::ShardGhost, scripted::Signal};
+use super::{
+    Cluster, Observed, adversary::RELEASE_AT_VIEW, checks::ShardGhost, entry_trace,
+    scripted::Signal,
+};
 use crate::{
     event::{Envelope, Event, Run},
     host::{Process, Shard},
@@ -83,7 +86,7 @@ impl<'a> ShardIo<'a> {
 
         let cluster = &mut *self.cluster;
         cluster.checks().check_input(host, shard, input);
-        self.step.cause = cluster.watched.is_some().then(|| input.to_string());
+        self.step.cause = cluster.watched.is_some().then(|| entry_trace::describe(host, input));
         cluster.note_input(host, shard, input);
         if let Some(behaviour) = &mut cluster.behaviour {
             behaviour.input(cluster.hosts[host].id(), input);
