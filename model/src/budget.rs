@@ -80,6 +80,22 @@ impl Budget {
         Self::Propose,
     ];
 
+    /// Those that are faults and not background work, the most common first.
+    pub(crate) const FAULTS: [Self; 12] = [
+        Self::Crash,
+        Self::Drop,
+        Self::Duplicate,
+        Self::ReplicaTimeout,
+        Self::Deadline,
+        Self::Retry,
+        Self::Abandon,
+        Self::Suspect,
+        Self::Fill,
+        Self::Wipe,
+        Self::Rollback,
+        Self::Corrupt,
+    ];
+
     /// Those that the membership model implements.
     pub const OF_DECREES: [Self; 4] = [Self::Crash, Self::ViewBump, Self::Reap, Self::Propose];
 

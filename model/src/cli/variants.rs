@@ -82,21 +82,38 @@ fn raised(preset: &Preset, budget: &str, more: u32) -> String {
 /// Returns a preset with further settings, unless it has no use or no room for them.
 fn vary(preset: &Preset, settings: &[String]) -> Option<Preset> {
     let mut variant = Preset::find(&preset.name, settings).ok()?;
-    if requires_more_than_is_guaranteed(&variant) {
+    if requires_more_than_is_guaranteed(&variant, preset) {
         return None;
     }
     variant.shows.clear();
     Some(variant)
 }
 
-/// Whether a preset requires that no write is lost, although a write may lose all of its W disks.
-fn requires_more_than_is_guaranteed(preset: &Preset) -> bool {
-    let Plan::World(plan) = &preset.plan else { return false };
-    let lost_disks = plan.budgets.left(Budget::Wipe) + plan.budgets.left(Budget::Corrupt);
+/// Whether a variant may lose so many disks that what it requires need not hold: all W disks of a
+/// write that must not be lost, or for any other requirement, more than its preset does.
+fn requires_more_than_is_guaranteed(variant: &Preset, preset: &Preset) -> bool {
+    let Plan::World(plan) = &variant.plan else { return false };
+    let lost_disks = max_lost_disks(variant);
+    let no_loss = Property::NoAcknowledgedWriteIsLost.to_string();
+    if variant.values("require").any(|required| required != no_loss) {
+        return lost_disks > max_lost_disks(preset);
+    }
     let tasks = plan.clients.iter().flat_map(|client| &client.tasks);
     let mut writes = tasks.filter(|task| task.kind.is_entry());
     plan.required.contains(&Property::NoAcknowledgedWriteIsLost)
         && writes.any(|write| write.quorum.unwrap_or(plan.quorums.w) <= lost_disks)
+}
+
+/// Returns the number of disks that may lose a write in a preset of the data model.
+fn max_lost_disks(preset: &Preset) -> u8 {
+    let losses = [Budget::Wipe, Budget::Rollback, Budget::Corrupt];
+    losses.into_iter().map(|loss| preset.world().budgets.left(loss)).fold(0, u8::saturating_add)
+}
+
+/// Returns the variants of a preset that each have one more fault.
+pub fn single_faults(preset: &Preset) -> Vec<Preset> {
+    let varied = |fault: Budget| vary(preset, &[raised(preset, fault.name(), 1)]);
+    Budget::FAULTS.into_iter().filter_map(varied).collect()
 }
 
 /// Returns the variants of `--fast`, each with the number of states at which it is given up.

@@ -221,6 +221,11 @@ impl Preset {
         self.lines().iter().rfind(|line| line.key == key).map(|line| line.value)
     }
 
+    /// Returns the values of all lines with this key.
+    pub(crate) fn values(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.lines().into_iter().filter(move |line| line.key == key).map(|line| line.value)
+    }
+
     /// The comment lines at the top of its file.
     pub(crate) fn introduction(&self) -> impl Iterator<Item = &str> {
         let lines = self.text.trim_start().lines();

@@ -115,7 +115,11 @@ pub(crate) fn cluster(preset: &Preset, out: &mut dyn Write) -> io::Result<()> {
 pub(crate) fn scope(preset: &Preset, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out)?;
     cluster(preset, out)?;
-    if matches!(&preset.plan, Plan::World(plan) if plan.budgets.left(Budget::Wipe) == 0) {
+    let Plan::World(plan) = &preset.plan else { return Ok(()) };
+    if Budget::FAULTS.iter().all(|fault| plan.budgets.left(*fault) == 0) {
+        writeln!(out, "Try it with single faults too, such as --set crash=1 or --set drop=1.")?;
+    }
+    if plan.budgets.left(Budget::Wipe) == 0 {
         writeln!(out, "No disk is lost in this preset; --set wipe=1 adds that.")?;
     }
     Ok(())

@@ -1,6 +1,9 @@
 //! `--set` and `--without`: presets that refuse them, and what they switch off on purpose.
 
-use cartwheel_model::{cli::Outcome, presets::Preset};
+use cartwheel_model::{
+    cli::{Outcome, single_faults},
+    presets::Preset,
+};
 
 use crate::{refusal, run_model};
 
@@ -95,9 +98,20 @@ fn single_preset_that_holds_prints_its_cluster_and_budgets() {
     let no_disk = "No disk is lost in this preset";
     let said = check(&["lost-disk", "--set=wipe=0", "--without=read-repair"], Outcome::Holds);
     assert!(said.contains("Cluster:  N=3 R=2 W=1, without read-repair; no faults\n"), "{said}");
-    assert!(said.contains(no_disk), "{said}");
+    assert!(said.contains(no_disk) && said.contains("--set crash=1"), "{said}");
     let said = check(&["lost-disk", "--set=w=2"], Outcome::Holds);
     assert!(said.contains("W=2; budget: wipe=1\n") && !said.contains(no_disk), "{said}");
+    assert!(!said.contains("--set crash=1"), "{said}");
+}
+
+#[test]
+fn single_faults_lose_a_disk_only_if_that_excuses_no_requirement() {
+    let has = |name, fault| {
+        let variants = single_faults(Preset::named(name).expect("a preset"));
+        variants.iter().any(|variant| variant.settings == [fault])
+    };
+    assert!(has("stale-read", "crash=1") && has("unread-value", "wipe=1"));
+    assert!(!has("stale-read", "wipe=1") && !has("stale-read", "rollback=1"));
 }
 
 #[test]
