@@ -3,7 +3,6 @@
 use std::{
     collections::HashMap,
     fs::{self, File},
-    hash::{DefaultHasher, Hasher},
     io::Write as _,
     path::PathBuf,
     time::Duration,
@@ -27,6 +26,15 @@ pub(crate) struct Baseline {
     digests: HashMap<u64, u64>,
     /// The file of those pairs, one per line.
     file: File,
+}
+
+/// How the baseline behaves in a job that the working tree passes.
+#[derive(Default)]
+pub(crate) struct Compared {
+    /// Whether it behaves differently, if that is known.
+    pub(crate) differs: Option<bool>,
+    /// What it violates, as in ``violates `dots are unique` ``.
+    pub(crate) violation: Option<String>,
 }
 
 /// The first step in which a job differs from the baseline.
@@ -53,26 +61,33 @@ impl Baseline {
         Ok(Self { binary: build.binary.clone(), digests, file })
     }
 
-    /// Returns whether the baseline's digest of a job differs from `digest`, or `None` if the
-    /// baseline cannot run or finish the job. A baseline that panics or hangs differs.
-    pub(crate) fn differs(
+    /// Runs a job in the baseline, unless its digest is known. Without the working tree's `digest`,
+    /// only a violation, a panic or a hang counts as a difference.
+    pub(crate) fn compare(
         &self,
         worker: &mut Worker<'_>,
         job: &Job,
-        digest: u64,
+        digest: Option<u64>,
         within: Duration,
-    ) -> anyhow::Result<Option<bool>> {
-        let mut hasher = DefaultHasher::new();
-        hasher.write(&serde_json::to_vec(job)?);
-        let key = hasher.finish();
+    ) -> anyhow::Result<Compared> {
+        let key = job.key()?;
+        let with = |old| Compared { differs: digest.map(|new| new != old), violation: None };
         if let Some(known) = self.digests.get(&key) {
-            return Ok(Some(*known != digest));
+            return Ok(with(*known));
         }
-        let request = Request::Run { job: job.clone(), record: Record::Digest, within };
-        let Ok(reply) = worker.ask(&request)? else { return Ok(Some(true)) };
-        let Reply::Ran(Outcome { digest: Some(known), .. }) = reply else { return Ok(None) };
-        (&self.file).write_all(format!("{key:016x} {known:016x}\n").as_bytes())?;
-        Ok(Some(known != digest))
+        let record = if digest.is_some() { Record::Digest } else { Record::Nothing };
+        Ok(match worker.ask(&Request::Run { job: job.clone(), record, within })? {
+            // Its digest is not stored, so that the next run reports the violation too.
+            Ok(Reply::Ran(Outcome { failure: Some(failure), .. })) => {
+                Compared { differs: Some(true), violation: Some(failure.what) }
+            }
+            Ok(Reply::Ran(Outcome { digest: Some(known), .. })) => {
+                (&self.file).write_all(format!("{key:016x} {known:016x}\n").as_bytes())?;
+                with(known)
+            }
+            Ok(_) => Compared::default(),
+            Err(_) => Compared { differs: Some(true), violation: None },
+        })
     }
 
     /// Returns the baseline's outcome of a job. It is an error if it panics, hangs or refuses.

@@ -1,10 +1,16 @@
 //! The protocol between `cargo verify` and its workers: one JSON value per line.
 //!
 //! A baseline's worker speaks the protocol of its own commit. Raise [`VERSION`] whenever these
-//! types or the meaning of a digest change. The [`Catalogue`] is exempt, because no baseline
-//! is asked for it.
+//! types or the meaning of a digest change. The [`Catalogue`] and its request are exempt, because
+//! no baseline is asked for it.
 
-use std::{collections::HashSet, fmt, path::PathBuf, time::Duration};
+use std::{
+    collections::HashSet,
+    fmt,
+    hash::{DefaultHasher, Hasher},
+    path::PathBuf,
+    time::Duration,
+};
 
 use cartwheel_scenarios::{Fork, Scenario, Seed};
 use serde::{Deserialize, Serialize};
@@ -55,8 +61,8 @@ pub(crate) enum Record {
 /// A request to a worker.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) enum Request {
-    /// List the built-in presets for a change that concerns these subjects.
-    List { subjects: Vec<String> },
+    /// List the built-in presets for a change that concerns these subjects and adds these presets.
+    List { subjects: Vec<String>, added: Vec<String> },
     /// Draw a preset.
     Draw { seed: u64, number: u64 },
     /// Run a job. An exhaustive search is cut short after `within`.
@@ -99,14 +105,14 @@ pub(crate) struct Catalogue {
     pub(crate) probes: Vec<Job>,
     /// The searches of the other subjects, each with its approximate number of states.
     pub(crate) searches: Vec<(Job, u64)>,
-    /// The bounded searches of the small presets' variants, each with its cost in states.
+    /// The bounded searches of the added and the small presets' variants, each with its cost.
     pub(crate) variants: Vec<(Job, u64)>,
     /// The presets that accept N = 3, with that setting. Those of the changed subjects come last.
     pub(crate) three_owners: Vec<PresetText>,
 }
 
 /// The result of a job.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Outcome {
     pub(crate) failure: Option<Failure>,
     /// The reason why the search of a preset shows less than it should.
@@ -137,6 +143,13 @@ impl Reply {
 }
 
 impl Job {
+    /// Returns a hash that identifies the job.
+    pub(crate) fn key(&self) -> anyhow::Result<u64> {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&serde_json::to_vec(self)?);
+        Ok(hasher.finish())
+    }
+
     /// Returns the preset, if the job explores the data model or the membership model.
     pub(crate) fn preset(&self) -> Option<&PresetText> {
         match self {

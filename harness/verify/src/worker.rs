@@ -14,8 +14,8 @@ use anyhow::{Context as _, bail};
 use cartwheel_model::{
     atomic,
     cli::{
-        IN_CHECKOUT, fast_variants, growth_limit, shrunk, variants_with_three_owners,
-        write_counterexample,
+        IN_CHECKOUT, fast_variants, growth_limit, shrunk, single_faults,
+        variants_with_three_owners, write_counterexample,
     },
     counterexample::replay::Scenario,
     explore::{
@@ -41,6 +41,8 @@ use crate::{
 const SHRINK_WITHIN: Duration = Duration::from_secs(20);
 /// About how many times more states a variant has than its preset.
 const VARIANT_GROWTH: u64 = 30;
+/// The number of states that the single-fault variants of all added presets share.
+const ADDED_VARIANT_STATES: u64 = 1_000_000;
 /// The number of states after which the partial search of a large preset stops.
 const PROBE_STATES: u64 = 400_000;
 /// Presets of more states than this are large: a search from the smallest up may not reach them.
@@ -85,7 +87,7 @@ fn send(reply: &Reply) {
 
 fn answer(request: Request) -> anyhow::Result<Reply> {
     Ok(match request {
-        Request::List { subjects } => Reply::Listed(catalogue(&subjects)),
+        Request::List { subjects, added } => Reply::Listed(catalogue(&subjects, &added)),
         Request::Draw { seed, number } => Reply::Drawn(text_of(&draw(seed, number))),
         Request::Run { job: Job::Atomic(name), .. } => Reply::Ran(run_atomic(&name)?),
         Request::Run { job, record, within } => Reply::Ran(run(&job, record, within)?),
@@ -111,7 +113,7 @@ fn read(preset: &PresetText) -> anyhow::Result<Preset> {
     Preset::read(&preset.name, &preset.text, &[]).map_err(anyhow::Error::msg)
 }
 
-fn catalogue(subjects: &[String]) -> Catalogue {
+fn catalogue(subjects: &[String], added: &[String]) -> Catalogue {
     let is_changed = |subject: &str| subjects.iter().any(|name| name == subject);
     let is_focus =
         |preset: &Preset| Subject::of(&preset.name).is_some_and(|it| is_changed(it.name));
@@ -129,7 +131,8 @@ fn catalogue(subjects: &[String]) -> Catalogue {
             catalogue.crossings.push(exhaustive);
             continue;
         }
-        let states = preset.states.unwrap_or(0);
+        let is_first = added.contains(&preset.name) && preset.states <= Some(LARGE_STATES);
+        let states = if is_first { 0 } else { preset.states.unwrap_or(0) };
         let list = if is_focus(preset) { &mut catalogue.focus } else { &mut catalogue.searches };
         list.push((exhaustive, states));
         if is_focus(preset) && preset.states.is_some_and(|states| states > LARGE_STATES) {
@@ -148,6 +151,14 @@ fn catalogue(subjects: &[String]) -> Catalogue {
     for preset in atomic::PRESETS.iter().filter(|preset| preset.states <= MAX_ATOMIC_STATES) {
         let list = if is_changed(ATOMIC) { &mut catalogue.focus } else { &mut catalogue.searches };
         list.push((Job::Atomic(preset.name.to_owned()), preset.states));
+    }
+
+    // Their position serves as their cost, so that they run first and in this order.
+    let added = Preset::all().iter().filter(|preset| added.contains(&preset.name));
+    let varied: Vec<Preset> = added.flat_map(single_faults).collect();
+    for (variant, position) in varied.iter().zip(0..) {
+        let max_states = LARGE_STATES.min(ADDED_VARIANT_STATES / varied.len() as u64);
+        catalogue.variants.push((Job::Exhaust { preset: text_of(variant), max_states }, position));
     }
 
     for (variant, max_states) in fast_variants() {
@@ -356,4 +367,27 @@ fn explain_simulation(
     let replay = format!("cargo run --bin cartwheel-simulate -- --replay {file}");
     let text = format!("Shrunk to {file}:\n\n{story}  replay   {replay}");
     Ok(Reply::Explained { text, job: Job::Replay(Box::new(scenario)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_presets_get_each_single_fault_within_one_budget() {
+        let added = ["default-cart", "hints"].map(String::from);
+        let usual = catalogue(&[], &[]).variants.len();
+        let mut variants = catalogue(&[], &added).variants;
+        variants.truncate(variants.len() - usual);
+
+        let mut states = 0;
+        for (job, _) in &variants {
+            let Job::Exhaust { max_states, .. } = job else { panic!("{job} is no search") };
+            states += max_states;
+        }
+        assert!((ADDED_VARIANT_STATES / 2..=ADDED_VARIANT_STATES).contains(&states));
+        for name in ["preset default-cart crash=2", "preset hints drop=1"] {
+            assert!(variants.iter().any(|(job, _)| job.to_string() == name), "{name}");
+        }
+    }
 }
