@@ -2,7 +2,7 @@
 //!
 //! A baseline's worker speaks the protocol of its own commit. Raise [`VERSION`] whenever these
 //! types or the meaning of a digest change. The [`Catalogue`] and its request are exempt, because
-//! no baseline is asked for it.
+//! no baseline is asked for it. So is a new kind of [`Job`], which an older baseline refuses.
 
 use std::{
     collections::HashSet,
@@ -34,6 +34,8 @@ pub(crate) struct PresetText {
 pub(crate) enum Job {
     /// Every state of a preset, up to a limit.
     Exhaust { preset: PresetText, max_states: u64 },
+    /// The states nearest to the start of a preset, breadth-first. Its steps are not recorded.
+    Shallow { preset: PresetText, max_states: u64 },
     /// Random paths through a preset.
     Walk { preset: PresetText, seed: u64, steps: u64 },
     /// The path of a counterexample, as the index of each action among the enabled ones.
@@ -154,6 +156,7 @@ impl Job {
     pub(crate) fn preset(&self) -> Option<&PresetText> {
         match self {
             Self::Exhaust { preset, .. }
+            | Self::Shallow { preset, .. }
             | Self::Walk { preset, .. }
             | Self::Path { preset, .. } => Some(preset),
             Self::Simulate { .. } | Self::Replay(_) | Self::Atomic(_) => None,
@@ -175,6 +178,7 @@ impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exhaust { preset, .. }
+            | Self::Shallow { preset, .. }
             | Self::Walk { preset, .. }
             | Self::Path { preset, .. } => {
                 write!(f, "preset {}", preset.name)?;

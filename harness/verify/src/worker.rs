@@ -43,6 +43,8 @@ const SHRINK_WITHIN: Duration = Duration::from_secs(20);
 const VARIANT_GROWTH: u64 = 30;
 /// The number of states that the single-fault variants of all added presets share.
 const ADDED_VARIANT_STATES: u64 = 1_000_000;
+/// The most that one of them gets.
+const MAX_SHALLOW_STATES: u64 = 100_000;
 /// The number of states after which the partial search of a large preset stops.
 const PROBE_STATES: u64 = 400_000;
 /// Presets of more states than this are large: a search from the smallest up may not reach them.
@@ -97,7 +99,9 @@ fn answer(request: Request) -> anyhow::Result<Reply> {
                 Job::Simulate { .. } | Job::Replay(_) => {
                     explain_simulation(scenario_of(&job), &directory)?
                 }
-                Job::Exhaust { .. } | Job::Walk { .. } => explain_preset(&job, &directory)?,
+                Job::Exhaust { .. } | Job::Shallow { .. } | Job::Walk { .. } => {
+                    explain_preset(&job, &directory)?
+                }
                 Job::Path { .. } | Job::Atomic(_) => bail!("{job} is shrunk already"),
             }
         }
@@ -153,12 +157,13 @@ fn catalogue(subjects: &[String], added: &[String]) -> Catalogue {
         list.push((Job::Atomic(preset.name.to_owned()), preset.states));
     }
 
-    // Their position serves as their cost, so that they run first and in this order.
+    // A depth-first search that is cut short would leave the first steps unvaried. Their position
+    // serves as their cost, so that they run first and in this order.
     let added = Preset::all().iter().filter(|preset| added.contains(&preset.name));
     let varied: Vec<Preset> = added.flat_map(single_faults).collect();
     for (variant, position) in varied.iter().zip(0..) {
-        let max_states = LARGE_STATES.min(ADDED_VARIANT_STATES / varied.len() as u64);
-        catalogue.variants.push((Job::Exhaust { preset: text_of(variant), max_states }, position));
+        let max_states = MAX_SHALLOW_STATES.min(ADDED_VARIANT_STATES / varied.len() as u64);
+        catalogue.variants.push((Job::Shallow { preset: text_of(variant), max_states }, position));
     }
 
     for (variant, max_states) in fast_variants() {
@@ -185,7 +190,7 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
         Record::Step(index) => Some(Behaviour::new(Some(index))),
     };
     let mut outcome = Outcome::default();
-    let mut is_whole = true;
+    let mut is_whole = !matches!(job, Job::Shallow { .. });
     let violation = if let Some(text) = job.preset() {
         let preset = read(text)?;
         let report = explore(job, &preset, behaviour.as_mut(), within);
@@ -272,6 +277,7 @@ fn explore(
             let limits = limits(*max_states, within);
             Some(exhaust_recorded(plan, None, limits, behaviour, &mut on_progress))
         }
+        Job::Shallow { max_states, .. } => Some(shortest(plan, None, limits(*max_states, within))),
         Job::Walk { seed, steps, .. } => {
             Some(random_walks_recorded(plan, None, *seed, *steps, behaviour))
         }
@@ -289,7 +295,11 @@ fn scenario_of(job: &Job) -> cartwheel_scenarios::Scenario {
     match job {
         Job::Simulate { seed, fork } => Seed { number: *seed, fork: *fork }.scenario(),
         Job::Replay(scenario) => (**scenario).clone(),
-        Job::Exhaust { .. } | Job::Walk { .. } | Job::Path { .. } | Job::Atomic(_) => {
+        Job::Exhaust { .. }
+        | Job::Shallow { .. }
+        | Job::Walk { .. }
+        | Job::Path { .. }
+        | Job::Atomic(_) => {
             unreachable!("{job} is no simulation")
         }
     }
@@ -382,7 +392,7 @@ mod tests {
 
         let mut states = 0;
         for (job, _) in &variants {
-            let Job::Exhaust { max_states, .. } = job else { panic!("{job} is no search") };
+            let Job::Shallow { max_states, .. } = job else { panic!("{job:?}") };
             states += max_states;
         }
         assert!((ADDED_VARIANT_STATES / 2..=ADDED_VARIANT_STATES).contains(&states));
