@@ -210,6 +210,28 @@ async fn killed_peer_is_reported_immediately_and_redialed() {
     assert_eq!(peers.counts()[0].1.unconnected, 1);
 }
 
+/// The peer may have acted on a message that it never acknowledged (rule F1).
+#[tokio::test]
+async fn unacknowledged_message_is_not_sent_again_after_a_reconnect() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let events = Arc::new(Events::default());
+    let peers = transport(quick(), &events);
+    peers.set_peers([(node_id(0), address.as_str().into())]);
+    let silent = welcome(&listener).await;
+    until("it is opened", || events.heard() == ["n1 opened"]).await;
+    peers.send(node_id(0), &messages()[0]).unwrap();
+    until("it is sent", || peers.counts()[0].1.sent == 1).await;
+    drop(silent);
+
+    let node = Arc::new(Node::default());
+    let _server = Server::start(listener, identity(node_id(0), &address), quick(), node.clone());
+    until("it is opened again", || events.heard().len() == 3).await;
+    peers.send(node_id(0), &messages()[1]).unwrap();
+    until("a message arrives", || !node.delivered.lock().unwrap().is_empty()).await;
+    assert_eq!(*node.delivered.lock().unwrap(), [(DIALER, messages().remove(1))]);
+}
+
 /// A node that starts in isolation with a rolled-back store serves until a peer refuses it.
 #[tokio::test]
 async fn stale_node_is_notified_without_a_prior_connection() {
@@ -288,6 +310,20 @@ async fn gossip_overtaking_the_hello_is_not_a_rollback() {
     }
 }
 
+/// Accepts a connection as the first node, and completes its handshake.
+async fn welcome(listener: &TcpListener) -> TcpStream {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let welcome = handshake::Welcome {
+        cluster: CLUSTER,
+        node: node_id(0),
+        format: BASE_VERSION,
+        run: Run::UNKNOWN,
+    };
+    let respond = |_: &Hello| HelloResponse::Welcome(welcome);
+    handshake::receive(&mut stream, Duration::from_secs(5), respond).await.unwrap();
+    stream
+}
+
 /// Starts a peer that completes every handshake and then stops reading. Returns its address.
 async fn silent_peer() -> (String, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -295,19 +331,7 @@ async fn silent_peer() -> (String, JoinHandle<()>) {
     let silent = tokio::spawn(async move {
         let mut held = Vec::new();
         loop {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let welcome = handshake::Welcome {
-                cluster: CLUSTER,
-                node: node_id(0),
-                format: BASE_VERSION,
-                run: Run::UNKNOWN,
-            };
-            handshake::receive(&mut stream, Duration::from_secs(5), |_| {
-                HelloResponse::Welcome(welcome)
-            })
-            .await
-            .unwrap();
-            held.push(stream);
+            held.push(welcome(&listener).await);
         }
     });
     (address, silent)

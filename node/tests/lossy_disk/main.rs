@@ -164,6 +164,34 @@ fn torn_commit_is_discarded_and_the_store_opens() {
 }
 
 #[test]
+fn large_commit_is_atomic_under_power_loss() {
+    on_each_engine(|disks, kind| {
+        let engine = open(kind, &disks.format("before").join("store")).unwrap();
+        for number in 1..=u8::MAX {
+            // The last two values are chunked.
+            let mut batch = Batch::new();
+            for key in 1..=8 {
+                let value = vec![number; usize::from(key) * 10_000];
+                batch.write(vec![key].into(), Some(value.into()));
+            }
+            disks.power_loss_before_change(number.into(), "before", "after", number.into());
+            engine.commit(batch).unwrap();
+            if disks.cancel_power_loss() {
+                return assert!(number > 2, "a commit writes and fsyncs");
+            }
+
+            let after = open(kind, &disks.dir("after").join("store")).unwrap();
+            let fills: Vec<_> =
+                (1..=8).map(|key| after.read(&[key]).unwrap().map(|value| value[0])).collect();
+            assert_eq!(fills, [fills[0]; 8], "{kind}, power loss before change {number}");
+            drop(after);
+            disks.discard("after");
+        }
+        panic!("a commit makes more than {} changes", u8::MAX);
+    });
+}
+
+#[test]
 #[ignore = "slow: loses power before every write"]
 fn store_creation_is_atomic_under_power_loss() {
     on_each_engine(|disks, kind| {

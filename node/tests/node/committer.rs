@@ -137,6 +137,19 @@ fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
     assert_eq!(stage.failed.recv().ok(), None);
 }
 
+/// Peers take a store for rolled back if it restarts with a lower count than they have heard.
+#[test]
+fn commit_count_is_published_only_after_the_commit() {
+    let stage = Stage::new(Config::default());
+    stage.send(0, 1, &["a"]);
+    stage.begun();
+    assert_eq!(stage.committer.watermarks().commits(), 0);
+    stage.orders.send(Order::Go).unwrap();
+    stage.woken();
+    assert_eq!(stage.committer.watermarks().commits(), 1);
+    stage.committer.join();
+}
+
 #[test]
 fn empty_step_waits_for_earlier_steps_and_needs_no_commit() {
     let stage = Stage::new(Config::default());
