@@ -20,9 +20,20 @@ pub(super) const FSYNC_CLAIM: &str = "commits were fsynced";
 /// The label of the fact that the audit delayed commits.
 pub(super) const SLOW_COMMITS: &str = "slow commits";
 
-/// Returns the property of the copies, and that of fsync if any commit was checked.
+/// Returns the property of the copies, and those of commits if any was checked.
 pub(super) fn properties(audit: &Audit, is_conclusive: bool) -> impl Iterator<Item = Property> {
-    std::iter::once(copies(audit, is_conclusive)).chain(fsync(audit, is_conclusive))
+    let of_commits = [fsync(audit, is_conclusive), atomicity(audit, is_conclusive)];
+    std::iter::once(copies(audit, is_conclusive)).chain(of_commits.into_iter().flatten())
+}
+
+fn atomicity(audit: &Audit, is_conclusive: bool) -> Option<Property> {
+    let violations = audit.split.len() as u64;
+    let property = Property::new(
+        "commits were atomic",
+        Evidence { violations, checked: audit.padded_commits, noun: "large commit", is_conclusive },
+        format!("commits were not atomic on {}: the engine split a batch", names(&audit.split)),
+    );
+    (property.status != Status::NotExercised).then_some(property)
 }
 
 fn fsync(audit: &Audit, is_conclusive: bool) -> Option<Property> {
@@ -55,6 +66,12 @@ pub(super) fn slow_commits(audit: &Audit) -> Option<Row> {
         "the audit delayed commits from {from} to {to} s; latencies and rates include that"
     );
     Some((SLOW_COMMITS, text))
+}
+
+/// Returns the row that says what the audit did to the engines.
+pub(super) fn stress(audit: &Audit) -> Option<Row> {
+    let text = "the audit shrank fjall's memtables, padded commits, and withheld ledger writes";
+    (audit.padded_commits > 0).then(|| ("stress", text.to_owned()))
 }
 
 fn copies(audit: &Audit, is_conclusive: bool) -> Property {

@@ -101,6 +101,7 @@ impl Summary {
             let properties = audit::properties(found, totals.error.is_none());
             summary.properties.splice(after_losses..after_losses, properties);
             summary.facts.extend(audit::slow_commits(found));
+            summary.facts.extend(audit::stress(found));
             audit::explain(found, &mut summary.diagnosis);
         }
 

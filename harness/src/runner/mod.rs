@@ -52,6 +52,10 @@ pub use args::{BadArguments, CampaignArgs, CampaignSpec};
 pub use compare::{CompareArgs, Comparison};
 pub use outcome::Outcome;
 
+/// The nemeses beside which engines are not stressed. Corruption is detected by an up-to-date
+/// ledger, and a flush would fail on a full disk.
+const UNSTRESSED: [&str; 2] = ["corrupt", "disk-full"];
+
 /// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
 /// processes of this binary, and whose stores `read` can read. It must be called from the main
 /// thread, outside any async runtime.
@@ -158,6 +162,7 @@ async fn run_on_processes(
         hosts: spec.platform.hosts().cloned(),
         has_key_traces: plan.workload.has_carts(),
         commit_audit: audits_commits.then(|| dir.join("commits")),
+        stresses_engines: !plan.schedule.nemeses().iter().any(|it| UNSTRESSED.contains(&it.name)),
         disk,
         ..ClusterSpec::in_dir(builds.first().path(), spec.nodes.into(), dir.path())
     };

@@ -240,7 +240,7 @@ node_options! {
         /// Directory for a trace of every entry added to or removed from a record, with the reason.
         key_trace: Option<PathBuf> = None, Text;
         /// File in which the node records whether its commits were fsynced, for a campaign's audit.
-        /// Commits are delayed while a file named slow exists beside it.
+        /// Beside it, a file named slow delays commits, and one named stress stresses the engine.
         commit_audit: Option<PathBuf> = None, Text;
         /// Offset added to the node's wall clock; may be negative. Keys may then expire early, and
         /// an older write may win in a last-write-wins bucket.

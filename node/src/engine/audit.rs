@@ -3,25 +3,43 @@
 //!
 //! The option names a *findings* file outside the data directory, to which the node appends
 //! `checked N` for N commits that left no dirty page in the journal, and `unsynced` for the first
-//! that did. While a file `slow` exists beside it, each commit waits before it writes, so that an
-//! early acknowledgement lasts long enough for a snapshot to meet it.
+//! that did. It appends `split` for a commit that was not one atomic batch of the engine.
+//!
+//! While a file `slow` exists beside the findings, each commit waits before it writes, so that an
+//! early acknowledgement lasts long enough for a snapshot to meet it. If a file `stress` exists
+//! when the store opens, the engine gets into states that a short campaign would not reach:
+//! * fjall's memtables are small, so commits overlap flushes and compactions.
+//! * The first commit is large. The node then appends `padded`.
+//! * In half of the runs the [ledger](super::ledger) is not written, so a kill leaves it as old as
+//!   a power loss may.
 
 use std::{
     fs::File,
     io::{self, Write as _},
     ops::RangeInclusive,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
     thread,
     time::Duration,
 };
 
+use cartwheel_driver::engine::Writes;
+use parking_lot::Mutex;
+
+use super::{Batch, Engine, EngineError, Layer};
 use crate::system::page_cache::{dirty_pages, probe};
 
 /// The delay of a slow commit, in milliseconds.
 const DELAY_MS: RangeInclusive<u64> = 1..=150;
 /// The number of clean commits per line of the findings. The first has a line of its own.
 const COMMITS_PER_LINE: u64 = 16;
+/// The size of a memtable under stress, in bytes.
+const MEMTABLE_BYTES: u64 = 128 << 10;
+/// A padded commit removes 256 absent keys of this many bytes. No real key begins with 0xff.
+const PADDING_KEY_BYTES: usize = 1 << 10;
 
 /// Delays and checks the commits of one store.
 #[derive(Debug)]
@@ -31,22 +49,86 @@ pub struct CommitAudit {
     /// False if the file system does not show dirty pages, and after the first finding.
     checks_fsync: AtomicBool,
     clean_commits: AtomicU64,
+    is_stressed: bool,
+    /// Whether this run leaves the ledger as it found it.
+    pub(super) withholds_ledger: bool,
+    /// The number of the engine's batches that have changed a value since the commit began.
+    visible_batches: AtomicU64,
+}
+
+/// An engine whose commits are delayed, padded, and checked for atomicity.
+pub(super) struct Audited {
+    engine: Arc<dyn Engine>,
+    audit: Arc<CommitAudit>,
+    /// Whether the next commit is padded. The lock is held during a commit.
+    pads: Mutex<bool>,
+}
+
+impl Audited {
+    pub(super) fn new(engine: Arc<dyn Engine>, audit: Arc<CommitAudit>) -> Self {
+        Self { engine, pads: audit.is_stressed.into(), audit }
+    }
+}
+
+impl Layer for Audited {
+    fn below(&self) -> &dyn Engine {
+        &*self.engine
+    }
+
+    fn commit(&self, mut batch: Batch) -> Result<(), EngineError> {
+        self.audit.maybe_delay();
+        let mut pads = self.pads.lock();
+        if *pads {
+            for fill in 0..=u8::MAX {
+                let mut key = vec![fill; PADDING_KEY_BYTES];
+                key[0] = 0xff;
+                batch.write(key.into(), None);
+            }
+        }
+        self.engine.commit(batch)?;
+
+        let mut findings = &self.audit.findings;
+        if self.audit.visible_batches.swap(0, Relaxed) > 1 {
+            findings.write_all(b"split\n")?;
+        }
+        if std::mem::take(&mut *pads) {
+            findings.write_all(b"padded\n")?;
+        }
+        Ok(())
+    }
 }
 
 impl CommitAudit {
     /// Opens the findings file, and probes the file system of the data directory.
     pub(crate) fn open(findings: &Path, data: &Path) -> io::Result<Self> {
         let probed = probe(data).inspect_err(|why| tracing::info!(%why, "fsync is not tested"));
+        let is_stressed = findings.with_file_name("stress").exists();
         Ok(Self {
             findings: File::options().create(true).append(true).open(findings)?,
             slow_switch: findings.with_file_name("slow"),
             checks_fsync: probed.is_ok().into(),
             clean_commits: 0.into(),
+            is_stressed,
+            withholds_ledger: is_stressed && rand::random(),
+            visible_batches: 0.into(),
         })
     }
 
+    /// Returns the limit on the size of a memtable, in bytes.
+    pub(super) fn memtable_bytes(&self) -> u64 {
+        if self.is_stressed { MEMTABLE_BYTES } else { u64::MAX }
+    }
+
+    /// Notes one atomic batch of the engine. Only the heads of values, whose keys begin with 0,
+    /// change what a reader sees; chunks have batches of their own.
+    pub(super) fn note_batch(&self, writes: &Writes) {
+        if writes.iter().any(|(key, _)| key.starts_with(&[0])) {
+            self.visible_batches.fetch_add(1, Relaxed);
+        }
+    }
+
     /// Waits for a random time, if the campaign has asked for slow commits.
-    pub(super) fn maybe_delay(&self) {
+    fn maybe_delay(&self) {
         if self.slow_switch.exists() {
             thread::sleep(Duration::from_millis(rand::random_range(DELAY_MS)));
         }
@@ -82,12 +164,12 @@ impl CommitAudit {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, sync::Arc};
+    use std::fs;
 
     use bytes::Bytes;
 
     use super::*;
-    use crate::engine::{self, Batch, EngineKind, Options};
+    use crate::engine::{self, EngineKind, Options};
 
     /// Returns the findings of 40 commits, or `None` if the file system does not show dirty pages.
     fn findings(kind: EngineKind, fdatasync: bool, key: fn(u8) -> Bytes) -> Option<String> {
@@ -121,6 +203,52 @@ mod tests {
         let Some(unsynced) = findings(EngineKind::Fjall, false, |_| "k".into()) else { return };
         assert_eq!(unsynced.matches("unsynced").count(), 1, "{unsynced}");
         assert_eq!(findings(EngineKind::Sled, false, |_| "k".into()).unwrap_or_default(), "");
+    }
+
+    /// An engine that commits each write by itself.
+    struct Splitting(Arc<dyn Engine>);
+
+    impl Layer for Splitting {
+        fn below(&self) -> &dyn Engine {
+            &*self.0
+        }
+
+        fn commit(&self, batch: Batch) -> Result<(), EngineError> {
+            batch.into_iter().try_for_each(|(key, value)| {
+                let mut part = Batch::new();
+                part.write(key, value);
+                self.0.commit(part)
+            })
+        }
+    }
+
+    #[test]
+    fn padding_is_invisible_and_only_a_split_commit_is_a_finding() {
+        for kind in EngineKind::ON_DISK {
+            for splits in [false, true] {
+                let dir = tempfile::tempdir().expect("a directory");
+                fs::write(dir.path().join("stress"), "").expect("a switch");
+                let file = dir.path().join("findings");
+                let audit = Arc::new(CommitAudit::open(&file, dir.path()).expect("a file"));
+                let audit_option = Some(audit.clone());
+                let options =
+                    Options { fdatasync: false, audit: audit_option, ..Options::default() };
+                let store = kind.dir(dir.path());
+                let mut engine = engine::open_unaudited(kind, &store, &options).expect("a store");
+                if splits {
+                    engine = Arc::new(Splitting(engine));
+                }
+
+                let engine: &dyn Engine = &Audited::new(engine, audit);
+                let mut batch = Batch::new();
+                batch.write("chunked".into(), Some(vec![1; 100_000].into()));
+                engine.commit(batch).expect("it commits");
+                assert_eq!(engine.scan(b"", None, 9).expect("a page").len(), 1);
+                let found = fs::read_to_string(file).expect("the findings");
+                assert!(found.ends_with("padded\n"), "{kind}: {found}");
+                assert_eq!(found.contains("split"), splits, "{kind}: {found}");
+            }
+        }
     }
 
     /// The first byte of a key tells records from metadata, such as views and votes.

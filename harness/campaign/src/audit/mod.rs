@@ -63,6 +63,10 @@ pub struct Audit {
     pub synced_commits: BTreeMap<NodeNumber, u64>,
     /// The nodes on which a commit left dirty pages in the journal.
     pub unsynced: Vec<NodeNumber>,
+    /// The number of commits that were padded to a large size: one per run of a stressed engine.
+    pub padded_commits: u64,
+    /// The nodes on which a commit was not one atomic batch of the engine.
+    pub split: Vec<NodeNumber>,
 }
 
 /// An addition that would not have survived a loss that its quorum tolerates.
@@ -136,9 +140,9 @@ struct Survivors {
 }
 
 impl Audit {
-    /// Returns whether an addition had too few copies, or a commit was not fsynced.
+    /// Returns whether an addition had too few copies, or a commit was not fsynced or not atomic.
     pub fn has_violation(&self) -> bool {
-        self.short_count > 0 || !self.unsynced.is_empty()
+        self.short_count > 0 || !self.unsynced.is_empty() || !self.split.is_empty()
     }
 
     /// Returns why copies were not judged, unless they were or there is a shortfall.

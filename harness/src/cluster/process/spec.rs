@@ -81,6 +81,8 @@ pub struct ClusterSpec {
     pub has_key_traces: bool,
     /// The directory for the nodes' findings, if they take part in the audit.
     pub commit_audit: Option<PathBuf>,
+    /// Whether that audit stresses the engines, as `node/src/engine/audit.rs` describes.
+    pub stresses_engines: bool,
     /// What holds each store. The caller has called [`DiskKind::prepare`].
     pub disk: DiskKind,
 }
@@ -197,6 +199,7 @@ impl ClusterSpec {
             hosts: None,
             has_key_traces: false,
             commit_audit: None,
+            stresses_engines: false,
             disk: DiskKind::Directory,
         }
     }
@@ -226,6 +229,10 @@ impl ClusterSpec {
         std::fs::create_dir_all(&self.logs).with_context(|| self.logs.display().to_string())?;
         if let Some(dir) = &self.commit_audit {
             std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+            if self.stresses_engines {
+                std::fs::write(dir.join("stress"), "")
+                    .with_context(|| dir.display().to_string())?;
+            }
         }
 
         let mut prepared = Vec::new();

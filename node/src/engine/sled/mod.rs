@@ -119,9 +119,6 @@ impl Engine for SledEngine {
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        if let Some(audit) = &self.audit {
-            audit.maybe_delay();
-        }
         Ok(self.values.commit(self, &batch)?)
     }
 
@@ -169,6 +166,9 @@ impl Tree for SledEngine {
     }
 
     fn apply(&self, writes: Writes) -> Result<(), StorageError> {
+        if let Some(audit) = &self.audit {
+            audit.note_batch(&writes);
+        }
         let mut batch = sled::Batch::default();
         for (key, value) in writes {
             match value {
@@ -189,7 +189,10 @@ impl Tree for SledEngine {
             self.log.sync_data()?;
         }
         self.commits.store(number, Ordering::Relaxed);
-        Ok(self.ledger.record(number)?)
+        if !self.audit.as_ref().is_some_and(|audit| audit.withholds_ledger) {
+            self.ledger.record(number)?;
+        }
+        Ok(())
     }
 }
 

@@ -1,5 +1,5 @@
 //! The audit of commits: switches the nodes' delay on and off, and collects what they found about
-//! fsync. `node/src/engine/audit.rs` describes the files.
+//! fsync and atomicity. `node/src/engine/audit.rs` describes the files.
 
 use std::{fs, io, path::Path};
 
@@ -38,12 +38,17 @@ pub(super) fn collect(dir: &Path, audit: &mut Audit) -> io::Result<()> {
         if text.contains("unsynced") {
             audit.unsynced.push(node);
         }
+        if text.contains("split") {
+            audit.split.push(node);
+        }
+        audit.padded_commits += text.matches("padded").count() as u64;
         // A kill may have cut a line short, which only lowers the bound.
         let counts =
             text.lines().filter_map(|line| line.strip_prefix("checked ")?.parse::<u64>().ok());
         audit.synced_commits.insert(node, counts.sum());
     }
     audit.unsynced.sort_unstable();
+    audit.split.sort_unstable();
     Ok(())
 }
 
@@ -56,12 +61,13 @@ mod tests {
     #[test]
     fn a_finding_outlasts_the_later_runs_of_its_node() -> io::Result<()> {
         let dir = tempfile::tempdir()?;
-        fs::write(dir.path().join("n1"), "checked 1\nchecked 16\nchecked 1\n")?;
+        fs::write(dir.path().join("n1"), "split\npadded\nchecked 1\nchecked 16\nchecked 1\n")?;
         fs::write(dir.path().join("n2"), "unsynced\nchecked 1\n")?;
         let mut audit = Audit::default();
         collect(dir.path(), &mut audit)?;
         assert_eq!(audit.synced_commits, [(NodeNumber(0), 18), (NodeNumber(1), 1)].into());
         assert_eq!(audit.unsynced, [NodeNumber(1)]);
+        assert_eq!((audit.split, audit.padded_commits), (vec![NodeNumber(0)], 1));
         Ok(())
     }
 }
