@@ -35,7 +35,9 @@ pub(super) fn explain(found: &Monitored, diagnosis: &mut Diagnosis) {
             ..Finding::new(CLASS, anchor.clone())
         });
         if number < MAX_PER_CLASS {
-            let text = format!("In {cart} at {}, {why}.", seconds(*time_ns));
+            let at =
+                if *time_ns < 0 { String::new() } else { format!(" at {}", seconds(*time_ns)) };
+            let text = format!("In {cart}{at}, {why}.");
             let story = Story { class: CLASS, text, anchor, steps: Vec::new(), picture: None };
             diagnosis.stories.push(story);
         }

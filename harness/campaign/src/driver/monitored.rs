@@ -1,5 +1,7 @@
 //! Monitors on a history: the adapter from its events, for campaigns, `check` and the simulator.
 
+use std::collections::BTreeMap;
+
 use cartwheel_checker::{
     Event, EventType, Process, Verdict, cart::CartValue, writable::may_lose_disk,
 };
@@ -36,11 +38,13 @@ pub struct MonitorViolation {
 }
 
 impl Monitored {
-    /// Runs a monitor. It skips malformed events, which the workload's checker reports.
+    /// Runs a monitor up to the first malformed invocation, which the workload's checker reports.
     pub(super) fn new(guarantee: Guarantee, events: impl Iterator<Item = Event>) -> Self {
         let mut found = Self { guarantee, checked_count: 0, violations: Vec::new() };
         let mut watcher = Watcher::new(guarantee);
-        for event in events.filter(|event| !event.local) {
+        // The cart of each client's open request, and whether that is a final read.
+        let mut open = BTreeMap::new();
+        for event in events {
             let Process::Client(client) = event.process else {
                 if may_lose_disk(&event.f) {
                     watcher.lose_disk();
@@ -49,26 +53,31 @@ impl Monitored {
                 }
                 continue;
             };
-            let Ok(value) = CartValue::from_event(&event) else { continue };
-
-            let outcome = match (event.event_type, &value) {
-                (EventType::Invoke, _) => {
+            if event.event_type == EventType::Invoke {
+                let Ok(value) = CartValue::from_event(&event) else { break };
+                if !event.local {
                     watcher.invoke(value.cart(), request(client, event.strict, &value));
-                    continue;
+                    open.insert(client, (value.cart().to_owned(), event.final_read));
                 }
-                (EventType::Ok, CartValue::Read { items: Some(items), .. }) => {
+                continue;
+            }
+
+            // Of the completions, only that of a successful read must have a value.
+            let Some((cart, is_final)) = open.remove(&client) else { continue };
+            let outcome = match (event.event_type, CartValue::from_event(&event)) {
+                (EventType::Ok, _) if event.f != "read" => Outcome::Written,
+                (EventType::Ok, Ok(CartValue::Read { items: Some(items), .. })) if !event.local => {
                     Outcome::Read(items.iter().map(|item| Id::from(&*item.add_id)).collect())
                 }
-                (EventType::Ok, CartValue::Read { .. }) | (EventType::Info, _) => Outcome::Unknown,
-                (EventType::Ok, _) => Outcome::Written,
                 (EventType::Fail, _) => Outcome::Failed,
+                _ => Outcome::Unknown,
             };
             match watcher.complete(client, &outcome) {
                 Finding::Nothing => {}
                 // Replicas that have converged would meet almost any guarantee.
-                Finding::Holds => found.checked_count += u64::from(!event.final_read),
+                Finding::Holds => found.checked_count += u64::from(!is_final && !event.final_read),
                 Finding::Violated { id, why } => found.violations.push(MonitorViolation {
-                    cart: value.cart().to_owned(),
+                    cart,
                     add_id: id.to_string(),
                     index: event.index,
                     time_ns: event.time,
@@ -110,34 +119,48 @@ fn name<S: Serializer>(guarantee: &Guarantee, serializer: S) -> Result<S::Ok, S:
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_checker::cart::Item;
+    use cartwheel_checker::{Value, cart::Item};
 
     use super::*;
 
-    /// Judges steps such as `+a` and `-a`, which write with an unknown outcome, and `?a` and `?`,
-    /// which read strictly. Any other step is an event of the nemesis.
-    fn verdict(steps: &str) -> Verdict {
+    /// Returns the events of steps such as `+a` and `-a`, which write with an unknown outcome, and
+    /// `?a` and `?`, which read strictly. Any other step is an event of the nemesis.
+    fn events(steps: &str) -> Vec<Event> {
         let mut events = Vec::new();
         for step in steps.split(' ') {
             let cart = "cart".to_owned();
             let items = step[1..].chars().map(|id| Item::new(id, "milk", 1)).collect();
-            let (value, outcome) = match step.split_at(1) {
-                ("+", id) => {
-                    (CartValue::Add { cart, item: Item::new(id, "milk", 1) }, EventType::Info)
-                }
-                ("-", id) => {
-                    (CartValue::Cancel { cart, add_ids: vec![id.into()] }, EventType::Info)
-                }
-                ("?", _) => (CartValue::Read { cart, items: Some(items) }, EventType::Ok),
+            let value = match step.split_at(1) {
+                ("+", id) => CartValue::Add { cart, item: Item::new(id, "milk", 1) },
+                ("-", id) => CartValue::Cancel { cart, add_ids: vec![id.into()] },
+                ("?", _) => CartValue::Read { cart, items: Some(items) },
                 _ => {
                     events.push(Event::nemesis(step, "reached"));
                     continue;
                 }
             };
+            let outcome = if step.starts_with('?') { EventType::Ok } else { EventType::Info };
             let event = |event_type| Event::cart(event_type, 0, value.clone()).with_strict(true);
             events.extend([event(EventType::Invoke), event(outcome)]);
         }
+        events
+    }
+
+    fn verdict(events: Vec<Event>) -> Verdict {
         Monitored::new(Guarantee::monotonic_reads, events.into_iter()).verdict()
+    }
+
+    #[test]
+    fn event_without_a_value_causes_no_false_alarm() {
+        let mut failed_read = events("+a ?a ? ? ?a");
+        failed_read[5].event_type = EventType::Fail;
+        failed_read[5].value = Value::Nil;
+        failed_read[6..8].iter_mut().for_each(|event| event.strict = false);
+        assert_eq!(verdict(failed_read), Verdict::Valid);
+
+        let mut malformed_removal = events("+a ?a -a ?");
+        malformed_removal[4].value = Value::Nil;
+        assert_eq!(verdict(malformed_removal), Verdict::Unknown);
     }
 
     #[test]
@@ -152,7 +175,7 @@ mod tests {
             ("wipe +a ?a ?", Verdict::Unknown),
             ("wipe quiet +a ?a ?", Verdict::Invalid),
         ] {
-            assert_eq!(verdict(steps), expected, "{steps}");
+            assert_eq!(verdict(events(steps)), expected, "{steps}");
         }
     }
 }
