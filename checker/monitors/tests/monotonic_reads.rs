@@ -97,3 +97,24 @@ fn item_that_was_found_removed_takes_no_memory() {
     run(Request { removes: items(3).collect(), ..Request::default() }, Outcome::Written);
     assert_eq!(run(read, Outcome::Read(BTreeSet::new())), empty);
 }
+
+#[test]
+fn removals_that_no_read_sees_take_limited_memory_and_cause_no_false_alarm() {
+    let mut watcher = Watcher::new(Guarantee::monotonic_reads);
+    let sizes = [2_000..4_000, 4_000..6_000].map(|numbers| {
+        for id in numbers.map(|number| vec![Id::from(number.to_string())]) {
+            watcher.invoke("cart", Request { adds: id.clone(), removes: id, ..Request::default() });
+            watcher.complete(0, &Outcome::Written);
+        }
+        format!("{watcher:?}").len()
+    });
+    assert_eq!(sizes[0], sizes[1]);
+
+    // The first item has been evicted. The last one is shown, found removed, and shown again.
+    let violations = ["2000", "5999", "2000", "5999"].map(|id| {
+        watcher.invoke("cart", Request { is_read: true, is_strict: true, ..Request::default() });
+        let finding = watcher.complete(0, &Outcome::Read([id.into()].into()));
+        matches!(finding, Finding::Violated { .. })
+    });
+    assert_eq!(violations, [false, false, false, true]);
+}
