@@ -1,8 +1,10 @@
 //! Monitors in the model: the adapter from the clients' tasks. An item's id is the name of the
 //! operation that wrote it, so that a counterexample adds that write's history.
 
+use std::collections::BTreeSet;
+
 use cartwheel_monitors::{Finding, Id, Outcome, Request};
-use cartwheel_protocol::object::Object;
+use cartwheel_protocol::{bucket::Kind, object::Object};
 
 use crate::{
     observer::Observer,
@@ -27,12 +29,25 @@ impl World {
             is_read: task.kind == TaskKind::Get,
             is_strict: task.strict,
             adds: task.additions(op).map(|of| item(self.entry_id(of))).collect(),
-            removes: removed.map(item).collect(),
+            removes: removed.chain(self.overwritten(op)).map(item).collect(),
         };
         let key = task.key.to_string();
         for watcher in &mut self.ghost.make_mut().watchers {
             watcher.invoke(&key, request.clone());
         }
+    }
+
+    /// Returns the values that lose to another once `op` writes to a last-write-wins register.
+    fn overwritten(&self, op: Op) -> Vec<u128> {
+        let is_register = self.setup.plan.kind == Kind::Register;
+        if !is_register || !self.ghost.last_write_wins || !self.task(op).kind.is_entry() {
+            return Vec::new();
+        }
+        let writes = self.ghost.writes().filter(|it| self.key_of(it.op) == self.key_of(op));
+        let mut stamps: BTreeSet<_> =
+            writes.filter_map(|it| Some((it.time_us?, self.entry_id(it.op)))).collect();
+        stamps.pop_last();
+        stamps.into_iter().map(|(_, id)| id).collect()
     }
 
     /// Tells the monitors what the store returned to a read.

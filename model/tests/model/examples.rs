@@ -87,6 +87,18 @@ fn a_monitor_that_no_request_exercises_is_no_pass() {
 }
 
 #[test]
+fn a_monitor_takes_the_loser_of_last_write_wins_for_removed() {
+    let settings = [
+        "require=strict reads are monotonic",
+        "client=get at n1 strict, get at n1 strict",
+        "crash=0",
+        "handoff=0",
+    ];
+    let (_, said) = check("last-write", &settings);
+    assert!(said.contains("✓ strict reads are monotonic"), "{said}");
+}
+
+#[test]
 fn a_write_that_a_client_removed_is_not_lost() {
     for name in ["replaced", "delete-then-put", "cart-replica"] {
         let (outcome, said) = check(name, &["require=no acknowledged write is lost"]);
