@@ -1,4 +1,4 @@
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use cartwheel_campaign::{
     driver::Stop,
@@ -18,6 +18,12 @@ fn first_scenario(is_wanted: impl Fn(&Scenario) -> bool) -> Scenario {
     (0..1_000).map(Scenario::draw).find(is_wanted).expect("one of the first seeds draws it")
 }
 
+fn batch_of(seeds: Range<u64>, shard: (u64, u64)) -> Batch {
+    let within = Duration::from_secs(600);
+    let stop = Stop::default();
+    Batch { seeds, shard, jobs: 1, within, stop, mutant: None, require: Vec::new() }
+}
+
 /// In some of these seeds, the shard that panics has requests whose futures are then dropped.
 #[test]
 fn a_panic_of_the_core_is_a_violation_with_its_location() {
@@ -35,15 +41,7 @@ fn a_panic_of_the_core_is_a_violation_with_its_location() {
 
 #[test]
 fn the_first_seeds_pass() {
-    let batch = Batch {
-        seeds: 0..SEEDS,
-        shard: (0, 1),
-        jobs: 2,
-        within: Duration::from_secs(600),
-        stop: Stop::default(),
-        mutant: None,
-        require: Vec::new(),
-    };
+    let batch = Batch { jobs: 2, ..batch_of(0..SEEDS, (0, 1)) };
     let summary = play_batch(&batch, |_| {});
     assert_eq!(summary.clusters, SEEDS);
     assert_eq!(summary.failures, []);
@@ -98,35 +96,14 @@ fn recording_has_what_clients_get() {
 
 #[test]
 fn sharded_batches_run_each_seed_once() {
-    let play = |shard| {
-        let within = Duration::from_secs(600);
-        let batch = Batch {
-            seeds: 0..3,
-            shard,
-            jobs: 1,
-            within,
-            stop: Stop::default(),
-            mutant: None,
-            require: Vec::new(),
-        };
-        play_batch(&batch, |_| {}).clusters
-    };
+    let play = |shard| play_batch(&batch_of(0..3, shard), |_| {}).clusters;
     assert_eq!([play((0, 2)), play((1, 2))], [2, 1]);
 }
 
 #[test]
 fn stopped_batch_says_where_its_shard_continues() {
-    let stop = Stop::default();
-    let batch = Batch {
-        seeds: 5..1_000_000,
-        shard: (2, 3),
-        jobs: 1,
-        within: Duration::from_secs(600),
-        stop: stop.clone(),
-        mutant: None,
-        require: Vec::new(),
-    };
-    let summary = play_batch(&batch, |_| stop.request());
+    let batch = batch_of(5..1_000_000, (2, 3));
+    let summary = play_batch(&batch, |_| batch.stop.request());
     assert_eq!(summary.left, Some(5 + 3 * summary.clusters..1_000_000));
 }
 

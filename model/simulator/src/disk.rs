@@ -46,7 +46,7 @@ pub(crate) struct Disk {
     queued: VecDeque<(u64, Commit)>,
     store: Store,
     /// Whether the store is audited after its commits and crashes, which takes time.
-    is_audited: bool,
+    pub(crate) is_audited: bool,
     /// The first difference between the store and the oracle.
     pub(crate) mismatch: Option<Mismatch>,
     /// The last step that an fsync has covered.
@@ -111,11 +111,6 @@ impl Disk {
         Self { store: Store::new(store), is_audited: store.is_some(), ..Self::default() }
     }
 
-    /// Ends the audits of the store. Its answers to the core are still compared.
-    pub(crate) fn end_audits(&mut self) {
-        self.is_audited = false;
-    }
-
     /// Opens the store for a new process.
     pub(crate) fn open(&mut self) {
         let opened = self.store.open();
@@ -176,11 +171,8 @@ impl Disk {
 
     /// Whether a shard has an unsynced write in the steps up to `step`.
     pub(crate) fn has_unsynced(&self, shard: u16, step: u64) -> bool {
-        self.oracle
-            .tail
-            .iter()
-            .take_while(|write| write.step <= step)
-            .any(|write| write.writer == shard)
+        let mut earlier = self.oracle.tail.iter().take_while(|write| write.step <= step);
+        earlier.any(|write| write.writer == shard)
     }
 
     /// Begins the next step, and returns its number. All writes until the next one belong to it.
@@ -414,11 +406,8 @@ impl Disk {
 
     /// Whether the last write of a record is on disk.
     pub(crate) fn is_synced(&self, key: &RecordKey) -> bool {
-        !self
-            .oracle
-            .tail
-            .iter()
-            .any(|write| matches!(&write.before, Before::Record(of, _) if of == key))
+        let mut unsynced = self.oracle.tail.iter();
+        !unsynced.any(|write| matches!(&write.before, Before::Record(of, _) if of == key))
     }
 
     /// Corrupts a synced record, so that it reads as a checksum failure.

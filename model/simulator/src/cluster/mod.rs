@@ -1,9 +1,10 @@
 //! The simulated cluster and its event loop.
 //!
 //! The other modules extend [`Cluster`] by concern: `calls`, `turns` and `shard_io` run the
-//! shards, `control_io` runs membership, `steps` the fsyncs, `links` and `peers` connect the nodes, `nodes`
-//! and `adversary` inject faults, `operator` runs administrative commands, `commands`, `requests`,
-//! `neighbours`, `barriers`, `expiry` and `upgrades` add inputs, and `liveness` runs clones.
+//! shards, `control_io` runs membership, `steps` the fsyncs, `links` and `peers` connect the nodes,
+//! `nodes` and `adversary` inject faults, `operator` runs administrative commands, `commands`,
+//! `requests`, `neighbours`, `barriers`, `expiry` and `upgrades` add inputs, and `liveness` runs
+//! clones.
 //!
 //! Two parts stand apart. The `network` knows nothing of the nodes, and the `checks` see them
 //! read-only.
@@ -35,11 +36,7 @@ mod steps;
 mod turns;
 mod upgrades;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use cartwheel_driver::{control::Event as ControlEvent, shard::Event as ShardEvent};
 use cartwheel_environment::rng::Rng;
@@ -293,7 +290,7 @@ impl Cluster {
     /// Creates a cluster of a deployment, whose `hosts` have empty disks.
     pub(crate) fn among_others(settings: Settings, hosts: usize) -> Self {
         let mut cluster = Self::without_hosts(settings);
-        cluster.set_names(BTreeMap::new());
+        cluster.network.stray_dials = Some(Vec::new());
         (0..hosts).for_each(|host| cluster.add_host(host, 0));
         cluster
     }
@@ -397,7 +394,7 @@ impl Cluster {
     /// Returns the periods in which the network lost or delayed a message, or an fsync was slow, in
     /// microseconds. They are in order, and do not overlap.
     pub fn delays_us(&self) -> &[Span] {
-        self.network.delays_us()
+        &self.network.delays_us
     }
 
     /// Returns the unexpected errors so far: node exits and disagreements about the layout.

@@ -21,10 +21,12 @@ const MIN_DELAY_GAP_US: u64 = 100_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Network {
     wires: BTreeMap<(usize, usize), Wire>,
-    /// The rest of the network, if the cluster is part of a deployment.
-    outside: Option<Outside>,
+    /// The addresses of each DNS name of a deployment.
+    pub(super) names: BTreeMap<String, Vec<String>>,
+    /// In a deployment, the dials that found no node of this cluster: a host and an address each.
+    pub(super) stray_dials: Option<Vec<(usize, String)>>,
     /// See [`Cluster::delays_us`](super::Cluster::delays_us).
-    delays_us: Vec<Span>,
+    pub(super) delays_us: Vec<Span>,
     /// The zones of the clients that wait for a response, by request number.
     pub(super) client_zones: BTreeMap<u64, usize>,
     pub(super) traffic: Traffic,
@@ -82,15 +84,6 @@ pub struct Traffic {
     pub cross_zone_copies: u64,
     /// The disk reads of all shards: one per lookup or scan, and one per scanned record.
     pub reads: u64,
-}
-
-/// What a cluster of a deployment exchanges with the rest of its network.
-#[derive(Clone, Debug, Default)]
-struct Outside {
-    /// The addresses of each DNS name.
-    names: BTreeMap<String, Vec<String>>,
-    /// The dials that found no node of this cluster, each as a host and an address.
-    stray_dials: Vec<(usize, String)>,
 }
 
 impl Network {
@@ -164,28 +157,6 @@ impl Network {
         }
     }
 
-    /// Makes this the network of a deployment, with these DNS names.
-    pub(super) fn set_names(&mut self, names: BTreeMap<String, Vec<String>>) {
-        self.outside.get_or_insert_default().names = names;
-    }
-
-    /// Records a dial that found no node of this cluster, if others may receive it.
-    pub(super) fn note_stray_dial(&mut self, from: usize, address: &str) {
-        if let Some(outside) = &mut self.outside {
-            outside.stray_dials.push((from, address.to_owned()));
-        }
-    }
-
-    /// Removes and returns those dials.
-    pub(super) fn take_stray_dials(&mut self) -> Vec<(usize, String)> {
-        mem::take(&mut self.outside.get_or_insert_default().stray_dials)
-    }
-
-    /// Returns the addresses of a deployment's DNS name.
-    pub(super) fn lookup(&self, name: &str) -> Option<&Vec<String>> {
-        self.outside.as_ref()?.names.get(name)
-    }
-
     /// Returns the links that have been used or set, each as its two hosts.
     pub(super) fn links(&self) -> Vec<(usize, usize)> {
         self.wires.keys().copied().collect()
@@ -194,10 +165,6 @@ impl Network {
     /// Whether the link from `from` to `to` is cut.
     pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.wires.get(&(from, to)).is_some_and(|wire| wire.link.cut.is_some())
-    }
-
-    pub(super) fn delays_us(&self) -> &[Span] {
-        &self.delays_us
     }
 
     fn wire(&mut self, from: usize, to: usize) -> &mut Wire {

@@ -7,7 +7,7 @@ use cartwheel_driver::{
     shard::Event as ShardEvent,
     startup::{Lookup, SeedWatch},
 };
-use cartwheel_protocol::{id::NodeId, membership::LastSeenIncarnation};
+use cartwheel_protocol::id::NodeId;
 
 use super::{Cluster, FollowUp, Purpose};
 use crate::{
@@ -22,17 +22,17 @@ const REDIAL_US: Span = Span::new(100_000, 400_000);
 impl Cluster {
     /// Replaces the DNS names of the cluster's deployment.
     pub(crate) fn set_names(&mut self, names: BTreeMap<String, Vec<String>>) {
-        self.network.set_names(names);
+        self.network.names = names;
     }
 
     /// Removes and returns the dials that a starting node may have received.
     pub(crate) fn take_stray_dials(&mut self) -> Vec<(usize, String)> {
-        self.network.take_stray_dials()
+        std::mem::take(self.network.stray_dials.get_or_insert_default())
     }
 
     /// Returns the addresses that a seed stands for.
     fn resolve(&self, seed: &str) -> Vec<String> {
-        if let Some(addresses) = self.network.lookup(seed) {
+        if let Some(addresses) = self.network.names.get(seed) {
             return addresses.clone();
         }
         let host = (0..self.hosts.len()).find(|host| host_name(*host) == seed);
@@ -43,8 +43,8 @@ impl Cluster {
     fn reach(&mut self, from: usize, address: &str) -> Option<usize> {
         let listens = |host: &Host| host.is_responsive() && *host.member.address == *address;
         let to = self.hosts.iter().position(listens);
-        if to.is_none() {
-            self.network.note_stray_dial(from, address);
+        if let (None, Some(dials)) = (to, &mut self.network.stray_dials) {
+            dials.push((from, address.to_owned()));
         }
         to.filter(|to| !self.network.is_cut(from, *to) && !self.network.is_cut(*to, from))
     }
@@ -95,7 +95,7 @@ impl Cluster {
     /// Runs the handshake, in which each side checks that the other's incarnation is not outdated
     /// (rule I3). Returns whether the connection is established.
     fn handshake(&mut self, from: usize, to: usize) -> bool {
-        let dialer = self.announcement(from);
+        let dialer = self.hosts[from].announcement();
         let past = self.hosts[from].incarnations().history();
         if let Err(newer) = self.hosts[to].incarnations().admit(dialer.node, &dialer.address, &past)
         {
@@ -103,7 +103,7 @@ impl Cluster {
             return false;
         }
         self.hosts[to].disk.record_progress(dialer.node, dialer.run, self.now_us);
-        let listener = self.announcement(to);
+        let listener = self.hosts[to].announcement();
         let is_current = !self.hosts[from].incarnations().is_outdated(listener.node, &listener.run);
         if is_current && let Some(process) = &mut self.hosts[from].process {
             let run = process.run;
@@ -143,7 +143,8 @@ impl Cluster {
         if process.peers.contains_key(&node)
             && process.reported.insert(node, is_open) != Some(is_open)
         {
-            let version = self.note_wire_version(of.host, node, peer);
+            let version =
+                peer.map(|peer| self.formats(of.host).newest.min(self.formats(peer).newest));
             self.control(of.host, ControlEvent::Connection { node, is_open, version });
         }
     }
@@ -153,11 +154,6 @@ impl Cluster {
         if let Some(process) = &self.hosts[peer].process {
             self.ghost.processes[host].met.insert(self.hosts[peer].id(), process.run);
         }
-    }
-
-    /// Returns the id, incarnation and address that a running node announces.
-    pub(crate) fn announcement(&self, host: usize) -> LastSeenIncarnation {
-        self.hosts[host].announcement()
     }
 
     /// Probes the seeds that are due, and schedules the next round.
@@ -175,7 +171,7 @@ impl Cluster {
                 if let Some(seed) = self.reach(host, &address) {
                     found.push(self.hosts[seed].id());
                     self.note_meeting(host, seed);
-                    self.control(host, ControlEvent::Seed(self.announcement(seed)));
+                    self.control(host, ControlEvent::Seed(self.hosts[seed].announcement()));
                 }
             }
             watch.probed(&name, &found);

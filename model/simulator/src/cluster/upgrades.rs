@@ -9,7 +9,6 @@
 
 use cartwheel_protocol::{
     format::{decode_persistent_state, encode_persistent_state},
-    id::NodeId,
     membership::StagedChange,
     ring::Command,
     wire_version::{BASE_VERSION, Formats},
@@ -33,7 +32,8 @@ const UPGRADE_WHILE_DOWN: f64 = 0.1;
 const FIRST_UPGRADE: u128 = 1 << 99;
 
 /// The versions that an upgraded node supports.
-const NEXT: Formats = Formats { newest: Formats::SUPPORTED.newest + 1, ..Formats::SUPPORTED };
+pub(super) const NEXT: Formats =
+    Formats { newest: Formats::SUPPORTED.newest + 1, ..Formats::SUPPORTED };
 
 impl Cluster {
     /// Returns the wire versions that a host's binary supports.
@@ -138,22 +138,6 @@ impl Cluster {
                 self.disconnect(peer, host);
             }
         }
-    }
-
-    /// Records and returns the wire version of a host's connection to `node`, which runs on `peer`.
-    pub(super) fn note_wire_version(
-        &mut self,
-        host: usize,
-        node: NodeId,
-        peer: Option<usize>,
-    ) -> Option<u8> {
-        let version = peer.map(|peer| self.formats(host).newest.min(self.formats(peer).newest));
-        let upgraded_peers = &mut self.ghost.processes[host].upgraded_peers;
-        match version == Some(NEXT.newest) {
-            true => upgraded_peers.insert(node),
-            false => upgraded_peers.remove(&node),
-        };
-        version
     }
 }
 

@@ -93,7 +93,7 @@ impl Deployment {
             Question::Roster(_) => Answer::Roster(Roster::new(id, me, membership)),
             Question::Identity { node, .. } => {
                 let knows = host.incarnations().last(node);
-                let from = cluster.announcement(machine);
+                let from = host.announcement();
                 Answer::Identity(IdentityResponse { from, waits: false, knows })
             }
             Question::Stage { changes, .. } => {

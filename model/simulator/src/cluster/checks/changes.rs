@@ -37,7 +37,7 @@ impl Checks<'_> {
         let Some(before) = latest.replace(view.clone()) else { return };
         for node in before.listed().into_iter().filter(|node| !view.lists(*node)) {
             self.ghost.listings.forgotten.insert(node);
-            let forgets = |staged: &Staged| command_of(staged) == Some(&Command::Forget(node));
+            let forgets = |staged: &Staged| staged.change.command() == Some(&Command::Forget(node));
             if view.next().is_some() || !before.change().commands.iter().any(forgets) {
                 let why = format!(
                     "{} lists {node} and {} does not, although no change has forgotten it.",
@@ -240,11 +240,4 @@ fn allowed(
             && new.iter().any(|new| new.id == staged.id)
     });
     (!is_stuck).then_some(new)
-}
-
-fn command_of(staged: &Staged) -> Option<&Command> {
-    match &staged.change {
-        StagedChange::Change { command, .. } => Some(command),
-        StagedChange::Withdraw(_) => None,
-    }
 }

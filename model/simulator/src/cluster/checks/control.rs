@@ -28,9 +28,9 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::Checks;
+use super::{Checks, ghost::ProcessGhost};
 use crate::{
-    cluster::member_trace::describe_input,
+    cluster::{member_trace::describe_input, upgrades::NEXT},
     disk::{decode_peers, progress_of},
     event::Run,
 };
@@ -70,19 +70,12 @@ pub(crate) struct ShardState {
 
 impl ShardState {
     pub(crate) fn apply(&mut self, input: &Input) {
-        let set = |nodes: &mut BTreeSet<NodeId>, node, is_in| {
-            if is_in {
-                nodes.insert(node)
-            } else {
-                nodes.remove(&node)
-            };
-        };
         if let Input::View(view) = input {
             self.view = Some(view.clone());
         } else if let Input::Suspect { node, suspected } = *input {
-            set(&mut self.suspected, node, suspected);
+            set_member(&mut self.suspected, node, suspected);
         } else if let Input::Connection { node, is_open } = *input {
-            set(&mut self.disconnected, node, !is_open);
+            set_member(&mut self.disconnected, node, !is_open);
         }
     }
 }
@@ -107,7 +100,7 @@ impl Checks<'_> {
     /// Records what must follow from an event.
     pub(crate) fn note_control_event(&mut self, host: usize, event: &Event) {
         let Some(process) = &self.hosts[host].process else { return };
-        let duties = &mut self.ghost.processes[host].control;
+        let ProcessGhost { control: duties, upgraded_peers, .. } = &mut self.ghost.processes[host];
         let Some(contacts) = &mut duties.contacts else { return };
         let mut has_other_contacts = false;
         match *event {
@@ -125,6 +118,7 @@ impl Checks<'_> {
                 duties.inputs.push(MemberInput::Evidence(evidence));
                 duties.wanted.apply(&Input::Connection { node, is_open });
                 duties.new_peer = is_open.then_some(node);
+                set_member(upgraded_peers, node, version == Some(NEXT.newest));
                 has_other_contacts = !is_open && contacts.closed(node);
             }
             Event::Greeted(ref peer) => {
@@ -315,6 +309,14 @@ impl Checks<'_> {
         let why = format!("the membership of {} {what}", self.hosts[host].member.name);
         let property = Property::InputsComeWhenDue;
         self.record_violation(Err(Violation { property, about: None, why }));
+    }
+}
+
+fn set_member(nodes: &mut BTreeSet<NodeId>, node: NodeId, is_member: bool) {
+    if is_member {
+        nodes.insert(node);
+    } else {
+        nodes.remove(&node);
     }
 }
 

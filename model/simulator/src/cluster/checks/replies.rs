@@ -3,7 +3,7 @@
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
-    bucket::{Bucket, Spread},
+    bucket::Spread,
     id::NodeId,
     key::RecordKey,
     object::Addition,
@@ -26,27 +26,6 @@ pub(super) struct Write {
 }
 
 impl Write {
-    /// Returns the write in `request`; `None` for reads and node-local operations.
-    pub(super) fn of(
-        key: RecordKey,
-        shard: u16,
-        request: &Request,
-        bucket: &Bucket,
-    ) -> Option<Self> {
-        let is_write = !request.operation.is_read() && !request.operation.is_local();
-        let default = if request.strict { bucket.w.max(bucket.strict_w) } else { bucket.w };
-        let quorum = request.quorum.unwrap_or(default);
-        let by_zone = bucket.spread == Spread::Zone;
-        is_write.then_some(Self {
-            key,
-            shard,
-            n: bucket.n,
-            quorum,
-            is_strict: request.strict,
-            by_zone,
-        })
-    }
-
     /// Whether a node has one of the key's n slots in a view.
     pub(super) fn has_slot(&self, node: NodeId, view: &View) -> bool {
         let owners = view.owners(self.key.partition, self.n);
@@ -57,14 +36,24 @@ impl Write {
 impl Checks<'_> {
     /// Records a request that a replica is about to get.
     pub(crate) fn note_start(&mut self, host: usize, shard: u16, number: u64, request: &Request) {
+        let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == request.key.bucket);
+        let Some(bucket) = bucket else { return };
+        if request.operation.is_read() || request.operation.is_local() {
+            return;
+        }
+
         let partition = self.settings.partitions.of(&request.key);
-        let key = RecordKey { partition, key: request.key.clone() };
+        let default = if request.strict { bucket.w.max(bucket.strict_w) } else { bucket.w };
+        let write = Write {
+            key: RecordKey { partition, key: request.key.clone() },
+            shard,
+            n: bucket.n,
+            quorum: request.quorum.unwrap_or(default),
+            is_strict: request.strict,
+            by_zone: bucket.spread == Spread::Zone,
+        };
         let at = &self.hosts[host];
-        let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == key.key.bucket);
-        let is_own =
-            |of: &Write| at.view_of(partition).is_some_and(|view| of.has_slot(at.id(), view));
-        let write = bucket.and_then(|bucket| Write::of(key, shard, request, bucket));
-        if let Some(write) = write.filter(is_own) {
+        if at.view_of(partition).is_some_and(|view| write.has_slot(at.id(), view)) {
             self.ghost.processes[host].writes.insert(number, write);
         }
     }

@@ -165,7 +165,7 @@ impl Cluster {
             self.set_link(from, to, Link::default());
         }
         for host in 0..self.hosts.len() {
-            self.hosts[host].disk.end_audits();
+            self.hosts[host].disk.is_audited = false;
             self.pause(host, false);
             self.set_space(host, FreeSpace::Ample);
             if self.hosts[host].is_hung {
