@@ -220,9 +220,11 @@ pub(super) fn play_with(
             let availability = Availability::of(scenario, &simulation, &history);
             let judgement = Judgement::of(&history);
             shares = Shares::of(&availability.writes, &intervals, &judgement, simulation.counts());
-            exercised.extend(
-                judgement.monitors().iter().map(|it| (it.guarantee.name(), it.checked_count)),
-            );
+            if let Judgement::Carts(judged) = &judgement {
+                for found in &judged.monitors {
+                    exercised.insert(found.guarantee.name(), found.checked_count);
+                }
+            }
             first_finding(scenario, &history, judgement, availability.refused)
         }
     };

@@ -5,10 +5,10 @@ use cartwheel_campaign::driver::{MonitorViolation, Monitored};
 use super::{
     explained::Diagnosis,
     property::{Evidence, Property},
-    story::{MAX_PER_CLASS, Story},
+    story::{MAX_PER_CLASS, Story, at},
     timeline::{Anchor, Finding, Proof},
 };
-use crate::words::{counted, seconds};
+use crate::words::counted;
 
 /// The class of every monitor's anomalies.
 const CLASS: &str = "monitor";
@@ -35,9 +35,7 @@ pub(super) fn explain(found: &Monitored, diagnosis: &mut Diagnosis) {
             ..Finding::new(CLASS, anchor.clone())
         });
         if number < MAX_PER_CLASS {
-            let at =
-                if *time_ns < 0 { String::new() } else { format!(" at {}", seconds(*time_ns)) };
-            let text = format!("In {cart}{at}, {why}.");
+            let text = format!("In {cart}{}, {why}.", at(*time_ns));
             let story = Story { class: CLASS, text, anchor, steps: Vec::new(), picture: None };
             diagnosis.stories.push(story);
         }

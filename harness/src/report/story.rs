@@ -14,7 +14,7 @@ use cartwheel_checker::{
 
 use super::{
     history::{
-        Moment, Operation,
+        Operation,
         faults::{Fault, Faults},
     },
     pattern::Pattern,
@@ -165,7 +165,7 @@ impl Sources<'_> {
             write.client,
             write.cart(),
             via(write),
-            at(write.invoked),
+            at(write.invoked.time_ns),
             interval.overlaps(),
         );
         let mut steps = interval.steps();
@@ -303,7 +303,7 @@ impl<'a> Addition<'a> {
                     read.client,
                     read_kind(read),
                     via(read),
-                    at(read.invoked)
+                    at(read.invoked.time_ns)
                 )
             },
         );
@@ -625,10 +625,10 @@ fn via(operation: &Operation) -> String {
 
 /// Returns ` via n1 at 1.234 s`, as far as the history knows.
 fn acknowledgement(write: &Operation) -> String {
-    via(write) + &at(write.completed)
+    via(write) + &at(write.completed.time_ns)
 }
 
 /// Returns ` at 1.234 s`, or nothing if the history has no times.
-fn at(moment: Moment) -> String {
-    if moment.time_ns < 0 { String::new() } else { format!(" at {}", seconds(moment.time_ns)) }
+pub(super) fn at(time_ns: i64) -> String {
+    if time_ns < 0 { String::new() } else { format!(" at {}", seconds(time_ns)) }
 }

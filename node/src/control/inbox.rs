@@ -38,8 +38,8 @@ const MAX_REQUESTS: usize = 64;
 pub(crate) enum ControlEvent {
     /// A peer responded or timed out.
     Evidence(Evidence),
-    /// A connection has opened or closed.
-    Connection(Evidence),
+    /// The connection to a peer has opened or closed.
+    Connection { node: NodeId, is_open: bool },
     /// The handshake with a peer took this long.
     RoundTrip(NodeId, Duration),
     /// A membership message from a peer.
@@ -189,14 +189,14 @@ impl ControlInbox {
 impl PeerEvents for ControlInbox {
     fn on_opened(&self, node: NodeId, round_trip: Duration) {
         self.send(ControlEvent::RoundTrip(node, round_trip));
-        self.send(ControlEvent::Connection(Evidence::Opened(node)));
+        self.send(ControlEvent::Connection { node, is_open: true });
     }
 
     fn on_closed(&self, node: NodeId, why: &ConnectionError) {
         if let ConnectionError::Handshake(HandshakeError::Refused(Refused::Behind(known))) = why {
             self.send(ControlEvent::Displaced(known.clone()));
         }
-        self.send(ControlEvent::Connection(Evidence::Closed(node)));
+        self.send(ControlEvent::Connection { node, is_open: false });
     }
 }
 
@@ -229,7 +229,7 @@ impl ControlReceiver {
             | ControlEvent::Stage { .. }
             | ControlEvent::Reap { .. }
             | ControlEvent::Reaping { .. } => self.gates.requests.leave(1),
-            ControlEvent::Connection(_)
+            ControlEvent::Connection { .. }
             | ControlEvent::RoundTrip(..)
             | ControlEvent::Report { .. }
             | ControlEvent::Newer

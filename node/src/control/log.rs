@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use cartwheel_protocol::{
     id::NodeId,
-    membership::{Evidence, Row},
+    membership::Row,
     view::{Epoch, View},
 };
 use metrics::counter;
@@ -48,19 +48,13 @@ impl ControlIo {
 
     /// Logs that the connection to a peer is lost, or open again. Must be called before the
     /// suspicions see the event.
-    pub(super) fn log_connection(&self, evidence: Evidence) {
-        match evidence {
-            Evidence::Closed(node) if !self.suspicions.is_disconnected(node) => {
-                let why = self.parts.dialer.transport.connect_error(node);
-                tracing::info!(why, "no connection to {}", self.named(node));
-            }
-            Evidence::Opened(node) if self.suspicions.is_disconnected(node) => {
-                tracing::info!("connected to {}", self.named(node));
-            }
-            Evidence::Closed(_)
-            | Evidence::Opened(_)
-            | Evidence::Responded(_)
-            | Evidence::Silent(_) => {}
+    pub(super) fn log_connection(&self, node: NodeId, is_open: bool) {
+        let was_open = !self.suspicions.is_disconnected(node);
+        if was_open && !is_open {
+            let why = self.parts.dialer.transport.connect_error(node);
+            tracing::info!(why, "no connection to {}", self.named(node));
+        } else if is_open && !was_open {
+            tracing::info!("connected to {}", self.named(node));
         }
     }
 }

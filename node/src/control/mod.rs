@@ -28,7 +28,7 @@ use cartwheel_driver::control::{self as driver, Event, Incarnations, Io};
 use cartwheel_protocol::{
     Input, Report,
     id::{AddId, NodeId},
-    membership::{Evidence, MemberInput, Membership, PersistentState, Stamped},
+    membership::{MemberInput, Membership, PersistentState, Stamped},
 };
 use cartwheel_rpc::{
     members::{NewChange, StageError},
@@ -137,14 +137,11 @@ impl Control {
     fn handle(&mut self, event: ControlEvent) {
         match event {
             ControlEvent::Evidence(evidence) => self.step(MemberInput::Evidence(evidence)),
-            ControlEvent::Connection(evidence) => {
-                self.io.log_connection(evidence);
-                self.io.suspicions.connection(evidence);
-                if let Evidence::Opened(node) | Evidence::Closed(node) = evidence {
-                    let is_open = evidence == Evidence::Opened(node);
-                    let version = self.io.parts.dialer.transport.wire_version(node);
-                    self.drive(Event::Connection { node, is_open, version });
-                }
+            ControlEvent::Connection { node, is_open } => {
+                self.io.log_connection(node, is_open);
+                self.io.suspicions.connection(node, is_open);
+                let version = self.io.parts.dialer.transport.wire_version(node);
+                self.drive(Event::Connection { node, is_open, version });
                 self.io.publish_lasting_suspicions();
             }
             ControlEvent::RoundTrip(node, took) => self.io.parts.router.connected(node, took),

@@ -5,7 +5,7 @@ use std::{
     time::Instant,
 };
 
-use cartwheel_protocol::{id::NodeId, membership::Evidence};
+use cartwheel_protocol::id::NodeId;
 use metrics::{Counter, Gauge, counter, gauge};
 
 use crate::transport::LASTING;
@@ -36,16 +36,12 @@ impl Suspicions {
 
     /// Records that a connection opened or closed. Must be called before the failure detector sees
     /// the event.
-    pub(super) fn connection(&mut self, evidence: Evidence) {
-        match evidence {
-            Evidence::Closed(node) => {
-                self.lost.insert(node);
-                self.unproven.remove(&node);
-            }
-            Evidence::Opened(node) => {
-                self.lost.remove(&node);
-            }
-            Evidence::Responded(_) | Evidence::Silent(_) => {}
+    pub(super) fn connection(&mut self, node: NodeId, is_open: bool) {
+        if is_open {
+            self.lost.remove(&node);
+        } else {
+            self.lost.insert(node);
+            self.unproven.remove(&node);
         }
     }
 
@@ -92,7 +88,7 @@ mod tests {
         suspicions.changed(PEER, true);
         assert!(suspicions.is_brief(PEER, before));
         assert!(!suspicions.is_brief(PEER, Instant::now() + LASTING));
-        suspicions.connection(Evidence::Closed(PEER));
+        suspicions.connection(PEER, false);
         assert!(!suspicions.is_brief(PEER, before));
     }
 
@@ -102,14 +98,14 @@ mod tests {
         assert!(!suspicions.changed(PEER, true));
         assert!(suspicions.changed(PEER, false), "it was there all the time");
 
-        suspicions.connection(Evidence::Closed(PEER));
+        suspicions.connection(PEER, false);
         suspicions.changed(PEER, true);
-        suspicions.connection(Evidence::Opened(PEER));
+        suspicions.connection(PEER, true);
         assert!(!suspicions.changed(PEER, false), "its connection was lost before");
 
         suspicions.changed(PEER, true);
-        suspicions.connection(Evidence::Closed(PEER));
-        suspicions.connection(Evidence::Opened(PEER));
+        suspicions.connection(PEER, false);
+        suspicions.connection(PEER, true);
         assert!(!suspicions.changed(PEER, false), "its connection was lost meanwhile");
     }
 }

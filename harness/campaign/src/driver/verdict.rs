@@ -513,14 +513,6 @@ impl Judgement {
         }
     }
 
-    /// The results of the required monitors.
-    pub fn monitors(&self) -> &[Monitored] {
-        match self {
-            Self::Carts(judged) => &judged.monitors,
-            Self::Registers(judged) => &judged.monitors,
-        }
-    }
-
     /// Returns the overall verdict.
     pub fn verdict(&self) -> Verdict {
         match self {

@@ -579,12 +579,8 @@ impl Cluster {
                 if let Some((path, _)) = message.copies(self.hosts[to].id()) {
                     *self.counts.of_path(path) += 1;
                 }
-                let messages = vec![*message];
-                self.enqueue(
-                    to,
-                    shard,
-                    ShardEvent::Messages { from, messages, at: self.uptime(to) },
-                );
+                let event = self.event_for(to, Input::Message { from, message: *message });
+                self.enqueue(to, shard, event);
             }
             Envelope::Member(stamped) => {
                 let Stamped { stamp, message } = *stamped;

@@ -151,7 +151,7 @@ impl Checks<'_> {
         }
     }
 
-    fn report_violation(&mut self, property: Property, why: String) {
+    pub(super) fn report_violation(&mut self, property: Property, why: String) {
         self.record_violation(Err(Violation { property, about: None, why }));
     }
 }

@@ -16,7 +16,7 @@ use cartwheel_driver::{
     engine::checksum,
     storage::MEMBERSHIP,
 };
-use cartwheel_properties::{Property, Violation};
+use cartwheel_properties::Property;
 use cartwheel_protocol::{
     Input,
     format::encode_persistent_state,
@@ -307,8 +307,7 @@ impl Checks<'_> {
 
     fn violate_control_duty(&mut self, host: usize, what: &str) {
         let why = format!("the membership of {} {what}", self.hosts[host].member.name);
-        let property = Property::InputsComeWhenDue;
-        self.record_violation(Err(Violation { property, about: None, why }));
+        self.report_violation(Property::InputsComeWhenDue, why);
     }
 }
 

@@ -40,8 +40,7 @@ impl Checks<'_> {
         if rows.any(|(key, row)| is_head(key, row)) {
             let name = &self.hosts[host].member.name;
             let why = format!("{name} stores the head of a cart before its upgrade");
-            let property = Property::UpgradesWaitForEveryNode;
-            self.record_violation(Err(Violation { property, about: None, why }));
+            self.report_violation(Property::UpgradesWaitForEveryNode, why);
         }
     }
 
@@ -120,7 +119,6 @@ impl Checks<'_> {
 
     fn violate_duty(&mut self, host: usize, what: &str) {
         let why = format!("a shard of {} {what}", self.hosts[host].member.name);
-        let property = Property::InputsComeWhenDue;
-        self.record_violation(Err(Violation { property, about: None, why }));
+        self.report_violation(Property::InputsComeWhenDue, why);
     }
 }

@@ -74,14 +74,12 @@ impl Checks<'_> {
         let at = &self.hosts[host];
         let Some(process) = &at.process else { return Ok(()) };
         let Some(view) = process.membership.view() else { return Ok(()) };
-        let is_raised = self.hosts[host].uses_next_version();
+        let is_raised = at.uses_next_version();
         let has_voted = || {
             let saved = at.disk.saved();
             saved.is_some_and(|of| of.accepted.iter().any(|vote| raises_version(&vote.decree)))
         };
-        let what = if at.has_old_binary
-            && (is_raised || self.hosts[host].has_staged_upgrade() || has_voted())
-        {
+        let what = if at.has_old_binary && (is_raised || at.has_staged_upgrade() || has_voted()) {
             "runs the old binary with a command, vote or view of the new wire version".to_owned()
         } else if !is_raised
             && let Some(staged) = view.change().commands.iter().find(|of| is_new(&of.change))
