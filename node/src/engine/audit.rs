@@ -8,7 +8,7 @@
 //! While a file `slow` exists beside the findings, each commit waits before it writes, so that an
 //! early acknowledgement lasts long enough for a snapshot to meet it. If a file `stress` exists
 //! when the store opens, the engine gets into states that a short campaign would not reach:
-//! * fjall's memtables are small, so commits overlap flushes and compactions.
+//! * fjall's memtables are small while the store is, so commits overlap flushes and compactions.
 //! * The first commit is large. The node then appends `padded`.
 //! * In half of the runs the [ledger](super::ledger) is not written, so a kill leaves it as old as
 //!   a power loss may.
@@ -36,8 +36,11 @@ use crate::system::page_cache::{dirty_pages, probe};
 const DELAY_MS: RangeInclusive<u64> = 1..=150;
 /// The number of clean commits per line of the findings. The first has a line of its own.
 const COMMITS_PER_LINE: u64 = 16;
-/// The size of a memtable under stress, in bytes.
-const MEMTABLE_BYTES: u64 = 128 << 10;
+/// The smallest size of a memtable under stress, in bytes.
+const MIN_MEMTABLE_BYTES: u64 = 128 << 10;
+/// It grows with the tables, to one part in this many. Otherwise each compaction of a long campaign
+/// would rewrite the whole store for a few memtables, and fjall would block commits meanwhile.
+const MEMTABLE_DIVISOR: u64 = 8;
 /// A padded commit removes 256 absent keys of this many bytes. No real key begins with 0xff.
 const PADDING_KEY_BYTES: usize = 1 << 10;
 
@@ -114,9 +117,9 @@ impl CommitAudit {
         })
     }
 
-    /// Returns the limit on the size of a memtable, in bytes.
-    pub(super) fn memtable_bytes(&self) -> u64 {
-        if self.is_stressed { MEMTABLE_BYTES } else { u64::MAX }
+    /// Returns the limit on the size of a memtable beside tables of `stored_bytes`, if any.
+    pub(super) fn memtable_bytes(&self, stored_bytes: u64) -> Option<u64> {
+        self.is_stressed.then_some(MIN_MEMTABLE_BYTES.max(stored_bytes / MEMTABLE_DIVISOR))
     }
 
     /// Notes one atomic batch of the engine. Only the heads of values, whose keys begin with 0,
@@ -249,6 +252,27 @@ mod tests {
                 assert_eq!(found.contains("split"), splits, "{kind}: {found}");
             }
         }
+    }
+
+    #[test]
+    fn stressed_memtables_grow_with_the_store() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("stress"), "").expect("a switch");
+        let audit = CommitAudit::open(&dir.path().join("findings"), dir.path()).expect("a file");
+        let options = Options { fdatasync: false, audit: Some(audit.into()), ..Options::default() };
+        let store = dir.path().join("store");
+        let engine = engine::open(EngineKind::Fjall, &store, &options).expect("a store");
+        // Each value fills a block, which thus cannot be compressed.
+        let value: Bytes = rand::random_iter::<u8>().take(5_000).collect();
+        for number in 0..300 {
+            let mut batch = Batch::new();
+            (0..10)
+                .for_each(|at| batch.write(format!("{number}-{at}").into(), Some(value.clone())));
+            engine.commit(batch).expect("it commits");
+        }
+        // Tables are numbered from 0. Memtables of the smallest size would have made over 100.
+        let newest = engine.scrub_table(u64::MAX).expect("it is intact").expect("a table");
+        assert!((8..100).contains(&newest), "{newest}");
     }
 
     /// The first byte of a key tells records from metadata, such as views and votes.
