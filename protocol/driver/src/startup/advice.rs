@@ -22,6 +22,8 @@ pub enum Advice {
     AddSeedOf(ClusterId),
     /// For an empty store whose seeds belong to different clusters.
     KeepSeedsOfOneCluster,
+    /// For a store whose node runs in another process too.
+    StopCopy,
     /// For an unusable store that has found no member.
     AddSeedOrSalvage,
     /// For an unusable store whose cluster has not replaced it.
@@ -56,6 +58,10 @@ impl fmt::Display for Advice {
             ),
             Self::KeepSeedsOfOneCluster => f.write_str(
                 "It will join when they agree, so restart it with a --seed of one cluster only",
+            ),
+            Self::StopCopy => f.write_str(
+                "If one store is a copy of the other, stop that node and restart it with an empty \
+                 data directory. Keep the copy: it may have writes that no other store has",
             ),
             Self::AddSeedOrSalvage => write!(f, "Add a running member as --seed. {SALVAGE}"),
             Self::Salvage => f.write_str(SALVAGE),

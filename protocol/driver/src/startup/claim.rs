@@ -19,8 +19,8 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    Answer, Caller, Decision, Env, Exit, Input, Lookup, Predecessor, Question, Reply, Roster, Task,
-    unexpected,
+    Advice, Answer, Caller, Decision, Env, Exit, Input, Lookup, Predecessor, Question, Reply,
+    Roster, Task, unexpected,
 };
 
 /// Retry delay while another process is using this node's id.
@@ -213,7 +213,7 @@ impl Claimant {
             Claim::Free => env.decide(Decision::Serve(self.store.past.clone())),
             Claim::Held(other) => {
                 if self.logged.replace(other.run.incarnation) != Some(other.run.incarnation) {
-                    env.wait_for(self.wait_reason(&other));
+                    env.wait_for(self.wait_reason(&other), Advice::StopCopy);
                 }
                 env.begin(Task::Sleep(RETRY_DELAY));
             }
@@ -233,9 +233,7 @@ impl Claimant {
         let BoundStore { node, address, .. } = &self.store;
         format!(
             "{other} is also running as node {node}; this process, at {address}, will not serve \
-             until that one stops. If one store is a copy of the other, stop that node and restart \
-             it with an empty data directory. Keep the copy: it may have writes that no other \
-             store has"
+             until that one stops"
         )
     }
 }

@@ -176,10 +176,11 @@ impl Env<'_> {
         self.effects.push(Effect::Warn(text));
     }
 
-    /// Reports why the node waits, both in the log and as its status.
-    fn wait_for(&mut self, why: String) {
-        self.warn(why.clone());
-        self.effects.push(Effect::Status(why));
+    /// Reports why the node waits and what to do, both in the log and as its status.
+    fn wait_for(&mut self, why: String, advice: Advice) {
+        let status = format!("{why}. {advice}");
+        self.effects.push(Effect::Advise { why, advice });
+        self.effects.push(Effect::Status(status));
     }
 
     /// Asks for a successor of a store that cannot serve, or exits if that needs an operator.
