@@ -92,8 +92,8 @@ struct Planner<'a> {
 }
 
 impl Scenario {
-    /// Draws the steps of a deployment.
-    pub(super) fn draw_deployment(&mut self, rng: &mut Rng) {
+    /// Draws the steps of a deployment. Those of a clone come from `clone_rng`.
+    pub(super) fn draw_deployment(&mut self, rng: &mut Rng, clone_rng: &mut Rng) {
         let mut planner = Planner {
             rng,
             now_ms: 0,
@@ -117,9 +117,14 @@ impl Scenario {
         } else {
             planner.install_own(None);
         }
+        let faults_from_ms = planner.now_ms;
         planner.add_faults();
         if planner.rng.chance(0.3) {
             planner.rebuild_seeds();
+        }
+        planner.rng = clone_rng;
+        if planner.rng.chance(0.5) {
+            planner.add_clone(faults_from_ms);
         }
         self.deployment = planner.steps;
         self.deployment.sort_by_key(|step| step.at_ms);
@@ -254,6 +259,23 @@ impl Planner<'_> {
         self.now_ms += self.rng.between(7_000, 9_000);
         self.add(0, seeds[0], Action::Init { expect: seeds.len(), despite_silence });
         self.add(4_000, seeds[0], Action::Start);
+    }
+
+    /// Starts a clone beside its original, at some time since `from_ms`. The original goes on, or
+    /// is stopped for a while: at once, or when it may have committed more.
+    fn add_clone(&mut self, from_ms: u64) {
+        self.now_ms = self.rng.between(from_ms, self.now_ms);
+        let original = self.pick(&self.machines.clone());
+        let clone = self.new_machine(original.name);
+        self.install_later(clone);
+        self.add(0, clone, Action::Clone { original: original.number });
+
+        let later_ms = self.rng.between(100, 5_000);
+        if let Some(after_ms) = self.pick(&[None, Some(0), Some(later_ms), Some(later_ms)]) {
+            self.now_ms += after_ms;
+            let for_ms = self.rng.between(100, 10_000);
+            self.interrupt(original, for_ms, Action::Stop, Action::Start);
+        }
     }
 
     fn add_faults(&mut self) {
@@ -404,6 +426,8 @@ mod tests {
             "members confirm its view",
             "is being dialled",
             "gets its current store back",
+            "is also running as node",
+            "may serve in its original's place",
             "exits: Unusable",
             "its seeds belong to different clusters",
             "refused a bootstrap request: no seed has a cluster",

@@ -79,7 +79,8 @@ impl Scenario {
         scenario.cluster.limits.extend(digest_reads);
         // These are the seeds with which `cargo verify` checks a change of the driver.
         if seed.is_multiple_of(STORE_EVERY) {
-            scenario.draw_deployment(&mut Rng::of(seed, STREAM + 61));
+            let mut clone_rng = Rng::of(seed, STREAM + 63);
+            scenario.draw_deployment(&mut Rng::of(seed, STREAM + 61), &mut clone_rng);
         }
         scenario
     }

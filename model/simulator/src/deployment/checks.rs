@@ -42,6 +42,8 @@ pub(super) struct Witness {
     views: BTreeMap<(ClusterId, ViewId), (Arc<View>, BTreeSet<NodeId>)>,
     /// The peers at known addresses that have seen more than its rolled-back store has.
     informed: Vec<usize>,
+    /// The time from which they count: the start, or the first retry after a later step.
+    since_us: u64,
     /// The address of each member that has dialled it, and the time of the last dial.
     dials: BTreeMap<String, u64>,
     /// Each `init` without `--despite-silence`, by its call: its time, and the addresses of the
@@ -84,19 +86,39 @@ impl Witness {
 impl Deployment {
     /// Begins the ghost state of a start.
     pub(super) fn witness(&self, machine: usize) -> Witness {
+        let mut informed = self.known_peers(machine, &self.seed_addresses(machine));
+        informed.retain(|peer| self.has_seen_more(*peer, machine));
+        Witness { informed, since_us: self.now_us, ..Witness::default() }
+    }
+
+    /// Records that a node has slept. If a step has intervened, other peers may now be informed.
+    pub(super) fn note_retry(&mut self, machine: usize) {
+        let Process::Starting(starting) = &self.machines[&machine].process else { return };
+        if self.disturbed_us <= starting.witness.since_us {
+            return;
+        }
+        let mut informed = self.known_peers(machine, &starting.witness.seed_addresses);
+        informed.retain(|peer| self.has_seen_more(*peer, machine));
+        let now_us = self.now_us;
+        let witness = &mut self.starting(machine).expect("the node is starting").witness;
+        witness.informed = informed;
+        witness.since_us = now_us;
+    }
+
+    /// Returns the serving machines of its cluster that a rolled-back store reaches, at the
+    /// addresses of its `seeds` and of its layout.
+    fn known_peers(&self, machine: usize, seeds: &BTreeSet<String>) -> Vec<usize> {
         let Some(Damage::RolledBack(old)) = &self.machines[&machine].store.damage else {
-            return Witness::default();
+            return Vec::new();
         };
-        let cluster = old.store.cluster;
         let members = old.store.saved.iter().flat_map(|saved| saved.view.layout().members());
-        let mut informed = self.serving_seeds(machine);
-        informed.extend(members.filter_map(|member| self.listener(&member.address)));
-        informed.retain(|peer| {
-            self.cluster_served_by(*peer) == Some(cluster)
+        let mut peers: Vec<usize> = seeds.iter().filter_map(|seed| self.listener(seed)).collect();
+        peers.extend(members.filter_map(|member| self.listener(&member.address)));
+        peers.retain(|peer| {
+            self.cluster_served_by(*peer) == Some(old.store.cluster)
                 && self.are_linked(machine, *peer)
-                && self.has_seen_more(*peer, machine)
         });
-        Witness { informed, ..Witness::default() }
+        peers
     }
 
     /// Records the addresses of a starting node's seeds, when it looks them up.
@@ -183,7 +205,9 @@ impl Deployment {
             Decision::Bind { cluster, .. } => {
                 (Property::NodesJoinTheirOwnCluster, check_join(at, witness, *cluster))
             }
-            Decision::Serve(_) => (Property::OnlyCurrentStoresServe, self.check_serve(at, witness)),
+            Decision::Serve(_) => {
+                (Property::OnlyCurrentStoresServe, self.check_serve(machine, witness))
+            }
             Decision::ChooseSuccessor { behind: Some(known) } if at.store.damage.is_none() => {
                 (Property::OnlyCurrentStoresServe, Err(format!("takes itself for behind {known}")))
             }
@@ -238,10 +262,19 @@ impl Deployment {
         Ok(())
     }
 
-    /// Checks that a rolled-back store serves only if no peer could have told it better.
-    fn check_serve(&self, at: &Machine, witness: &Witness) -> Result<(), String> {
+    /// Checks that a rolled-back or cloned store serves only if no peer could have told it better.
+    fn check_serve(&self, machine: usize, witness: &Witness) -> Result<(), String> {
+        if self.disturbed_us > witness.since_us {
+            return Ok(());
+        }
+        if let Some(original) = self.serving_original(machine)
+            && self.machines[&original].process_us <= witness.since_us
+            && self.known_peers(machine, &witness.seed_addresses).contains(&original)
+        {
+            return Err(format!("serves, although machine {original} serves as the same node"));
+        }
         match witness.informed.first() {
-            Some(peer) if self.disturbed_us <= at.process_us && at.process_us < self.now_us => {
+            Some(peer) if self.machines[&machine].process_us < self.now_us => {
                 Err(format!("serves a rolled-back store, although machine {peer} has seen more"))
             }
             Some(_) | None => Ok(()),
@@ -283,6 +316,9 @@ impl Deployment {
             return self.check_view(machine, cluster).and(self.check_joined(machine, cluster));
         }
         let Machine { seeds, store, advice, .. } = &self.machines[&machine];
+        if *advice == Some(Advice::StopCopy) && self.serving_original(machine).is_some() {
+            return Ok(());
+        }
         let can_serve = match (store.cluster(), &store.damage) {
             (None, _) => self.can_join(machine),
             (Some(_), None) => true,
@@ -447,6 +483,13 @@ impl Deployment {
             voters.iter().filter(|it| it.id == node || process.connected.contains_key(&it.id));
         let has_majority = 2 * reached.count() > voters.len();
         (has_majority && process.membership.view()?.id() == view.id()).then_some(host)
+    }
+
+    /// Returns the machine that serves as the node of a machine which does not.
+    fn serving_original(&self, machine: usize) -> Option<usize> {
+        let store = &self.machines[&machine].store;
+        let host = self.clusters[&store.cluster()?].host_of(store.node)?;
+        (self.cluster_served_by(host) == store.cluster()).then_some(host)
     }
 
     fn seed_addresses(&self, machine: usize) -> BTreeSet<String> {

@@ -1,10 +1,10 @@
 //! Deployments: machines that start empty, and run the driver's [`Startup`] before they serve.
 //!
 //! A [`Cluster`] begins with layout 1 on every disk. A deployment begins with nothing: its
-//! [`Step`]s install machines with fixed seeds, run `init`, and then move, wipe and damage them.
-//! Every cluster that `init` creates is a [`Cluster`] whose steps are checked, in which a machine
-//! is the host of the same number. All clusters share one network, so an address may pass between
-//! them.
+//! [`Step`]s install machines with fixed seeds, run `init`, and then move, wipe, clone and damage
+//! them. Every cluster that `init` creates is a [`Cluster`] whose steps are checked, in which a
+//! machine is the host of the same number. All clusters share one network, so an address may pass
+//! between them.
 //!
 //! `operator` applies the steps, `starts` executes the effects of [`Startup`], `answers` carries
 //! its questions, and `checks` judges its decisions.
@@ -100,6 +100,8 @@ struct Store {
     successor: Option<NodeId>,
     /// Whether its cluster has accepted a request that its node leave or be removed.
     is_dismissed: bool,
+    /// Whether it was copied from another machine. It then counts as rolled back to that moment.
+    is_clone: bool,
     snapshot: Option<Snapshot>,
     damage: Option<Damage>,
 }
@@ -265,6 +267,9 @@ impl Deployment {
             Event::Restart { machine } => self.start(machine),
             Event::Done { machine, task, input } => {
                 if self.starting(machine).is_some_and(|starting| starting.task == task) {
+                    if matches!(input, Input::Timeout) {
+                        self.note_retry(machine);
+                    }
                     self.step(machine, input);
                 }
             }
@@ -363,6 +368,7 @@ impl Store {
             pinned,
             successor: None,
             is_dismissed: false,
+            is_clone: false,
             snapshot: None,
             damage: None,
         }

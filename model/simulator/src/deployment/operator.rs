@@ -12,7 +12,10 @@ use cartwheel_protocol::{
 };
 
 use super::{Action, Damage, Deployment, Machine, Process, Seed, Snapshot, Step, Store};
-use crate::{Cut, Link, host::member};
+use crate::{
+    Cut, Link,
+    host::{incarnation, member},
+};
 
 /// The partitions of every cluster. They are few, so that a stale node holds up few changes.
 const PARTITIONS: Partitions = Partitions::new(2).unwrap();
@@ -54,6 +57,7 @@ impl Deployment {
                     self.damage(machine, Damage::RolledBack(snapshot));
                 }
             }
+            Action::Clone { original } => self.clone_store(machine, original),
             Action::Hang => self.set_hung(machine, true),
             Action::Resume => self.set_hung(machine, false),
             Action::Cut => self.machine(machine).is_cut = true,
@@ -151,7 +155,7 @@ impl Deployment {
         self.machine(machine).placed_us = self.now_us;
     }
 
-    fn retire(&mut self, machine: usize) {
+    pub(super) fn retire(&mut self, machine: usize) {
         self.kill(machine);
         self.machine(machine).is_retired = true;
     }
@@ -177,14 +181,34 @@ impl Deployment {
     }
 
     fn snapshot(&mut self, machine: usize) {
-        if let Some(cluster) = self.cluster_served_by(machine) {
-            let disk = &self.clusters[&cluster].hosts[machine].disk;
-            // A start from the copy must not share an incarnation with one from the original.
-            let past = disk.past.begin(Incarnation(u64::MAX), disk.commits);
-            let store = BoundStore { past, ..self.describe_store(machine, cluster) };
-            let progress = disk.progress();
-            self.machine(machine).store.snapshot = Some(Snapshot { store, progress });
+        if let Some(copy) = self.copy_store(machine, Incarnation(u64::MAX)) {
+            self.machine(machine).store.snapshot = Some(copy);
         }
+    }
+
+    fn clone_store(&mut self, machine: usize, original: usize) {
+        let Some(copy) = self.copy_store(original, incarnation(machine, 0)) else {
+            self.note(machine, Action::Retire);
+            return self.retire(machine);
+        };
+        let store = Store {
+            bound: Some((copy.store.cluster, self.now_us)),
+            is_clone: true,
+            damage: Some(Damage::RolledBack(copy.clone())),
+            ..Store::empty(copy.store.node, None)
+        };
+        self.kill(machine);
+        self.replace_store(machine, store);
+    }
+
+    /// Copies the store of a machine that serves. A start from the copy has the incarnation `next`,
+    /// which it must not share with a start from another store.
+    fn copy_store(&self, machine: usize, next: Incarnation) -> Option<Snapshot> {
+        let cluster = self.cluster_served_by(machine)?;
+        let disk = &self.clusters[&cluster].hosts[machine].disk;
+        let past = disk.past.begin(next, disk.commits);
+        let store = BoundStore { past, ..self.describe_store(machine, cluster) };
+        Some(Snapshot { store, progress: disk.progress() })
     }
 
     fn set_hung(&mut self, machine: usize, is_hung: bool) {

@@ -178,6 +178,12 @@ impl Deployment {
                 self.bind(machine, cluster, bootstrap.map(|(_, layout)| layout));
                 self.serve(machine, callers);
             }
+            // The clone's records are not simulated, so only its decision is checked.
+            Decision::Serve(_) if store.is_clone => {
+                self.note(machine, "may serve in its original's place, and is retired");
+                self.retire(machine);
+                self.update_network();
+            }
             // Rule I3 cannot detect a rollback of which no reachable peer knows. That is outside
             // the fault budget, so the current store returns.
             Decision::Serve(_) if store.damage.is_some() => {

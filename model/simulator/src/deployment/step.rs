@@ -61,6 +61,12 @@ pub enum Action {
     Snapshot,
     /// Puts that copy in the store's place.
     RollBack,
+    /// Puts a copy of another machine's store in the store's place. If the other machine does not
+    /// serve, this one is retired instead.
+    Clone {
+        /// The number of the other machine.
+        original: usize,
+    },
     /// Hangs the disk. Its node keeps answering, from a view that goes stale.
     Hang,
     /// Lets the disk resume.
@@ -119,6 +125,7 @@ impl fmt::Display for Action {
             Self::LoseIdentity => f.write_str("loses its node.toml"),
             Self::Snapshot => f.write_str("has its store copied"),
             Self::RollBack => f.write_str("is rolled back to that copy"),
+            Self::Clone { original } => write!(f, "is cloned from machine {original}"),
             Self::Hang => f.write_str("has a disk that hangs"),
             Self::Resume => f.write_str("has a disk that resumes"),
             Self::Cut => f.write_str("is cut off"),
