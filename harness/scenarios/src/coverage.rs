@@ -31,7 +31,7 @@ use super::{Scenario, play::play_with, simulated_cluster::OTHER_BUCKET};
 /// The number of seeds that must produce everything.
 const MAX_SEEDS: u64 = 600;
 /// The seeds that are tried first, to save time. The test prints what each seed contributes.
-const FIRST_SEEDS: &[u64] = &[172, 267, 242, 162, 141, 128, 84, 79, 55, 27, 17];
+const FIRST_SEEDS: &[u64] = &[172, 267, 242, 162, 141, 128, 84, 79, 55, 27, 17, 30, 134];
 /// The types whose variants must occur, with those of all types nested in them. A response or a
 /// report counts when a shard emits it, because only some of them are passed on as inputs.
 const ROOTS: [&str; 3] = ["Input", "MemberInput", "Stored"];
