@@ -33,6 +33,9 @@ fn schedule_fails(flags: &str) {
     let flags = format!("{flags} {CONTROL}");
     let report = judge(&flags, 1, &format!("✗ \"{NAME}\" failed"));
     assert!(report.contains(">monitor in cart-"), "the timeline lacks the violation");
+    for detail in ["The request is client", "The item is client", "between the two overlapped"] {
+        assert!(report.contains(detail), "the story lacks `{detail}`");
+    }
 }
 
 #[test]

@@ -57,14 +57,10 @@ pub(super) fn of_carts(
     let refused = &refused[..refused.len().min(MAX_PER_CLASS)];
     let carts = examples.iter().map(|it| &*it.cart).chain(diverged.iter().map(|it| &*it.cart));
     let carts: BTreeSet<_> = carts.collect();
-    let mut operations = Vec::new();
-    history.scan(|operation| {
+    let operations = history.select(|operation| {
         let is_refused = refused.iter().any(|write| write.index == operation.completed.index);
-        if is_refused || carts.contains(operation.cart()) {
-            operations.push(operation);
-        }
+        is_refused || carts.contains(operation.cart())
     });
-    operations.sort_by_key(|operation| operation.invoked.index);
 
     let sources = Sources { operations: &operations, faults: &history.faults, pattern: &pattern };
     let trace = |add_id| traces.get(add_id).map_or(&[][..], Vec::as_slice);

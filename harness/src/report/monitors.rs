@@ -4,14 +4,13 @@ use cartwheel_campaign::driver::{MonitorViolation, Monitored};
 
 use super::{
     explained::Diagnosis,
+    history::History,
+    pattern::Pattern,
     property::{Evidence, Property},
-    story::{MAX_PER_CLASS, Story, at},
+    story::{MAX_PER_CLASS, MONITOR, Sources},
     timeline::{Anchor, Finding, Proof},
 };
 use crate::words::counted;
-
-/// The class of every monitor's anomalies.
-const CLASS: &str = "monitor";
 
 pub(super) fn property(found: &Monitored, is_conclusive: bool) -> Property {
     let claim = found.guarantee.name();
@@ -23,21 +22,23 @@ pub(super) fn property(found: &Monitored, is_conclusive: bool) -> Property {
     )
 }
 
-/// Adds a monitor's violations to the other anomalies.
-pub(super) fn explain(found: &Monitored, diagnosis: &mut Diagnosis) {
-    for (number, violation) in found.violations.iter().enumerate() {
-        let MonitorViolation { cart, add_id, index, time_ns, why } = violation;
-        let anchor = Anchor::Item(add_id.clone());
+/// Adds a monitor's violations to the other anomalies. If there are any, it scans the history again.
+pub(super) fn explain(found: &Monitored, history: &History, diagnosis: &mut Diagnosis) {
+    for MonitorViolation { add_id, index, time_ns, why, .. } in &found.violations {
         diagnosis.times_ns.push(*time_ns);
         diagnosis.findings.push(Finding {
             proof: Proof::Read(*index),
             remark: why.clone(),
-            ..Finding::new(CLASS, anchor.clone())
+            ..Finding::new(MONITOR, Anchor::Item(add_id.clone()))
         });
-        if number < MAX_PER_CLASS {
-            let text = format!("In {cart}{}, {why}.", at(*time_ns));
-            let story = Story { class: CLASS, text, anchor, steps: Vec::new(), picture: None };
-            diagnosis.stories.push(story);
-        }
     }
+
+    let examples = &found.violations[..found.violations.len().min(MAX_PER_CLASS)];
+    if examples.is_empty() {
+        return;
+    }
+    let operations = history.select(|it| examples.iter().any(|example| example.cart == it.cart()));
+    let pattern = Pattern::default();
+    let sources = Sources { operations: &operations, faults: &history.faults, pattern: &pattern };
+    diagnosis.stories.extend(examples.iter().map(|example| sources.violation(example)));
 }

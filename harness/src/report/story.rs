@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cartwheel_campaign::driver::TraceStep;
+use cartwheel_campaign::driver::{MonitorViolation, TraceStep};
 use cartwheel_checker::{
     EventType, Value,
     cart::{Anomaly, Class, Diverged},
@@ -25,6 +25,7 @@ use crate::words::{counted, listed, seconds};
 /// The classes of anomalies that the cart checker's [`Class`] lacks.
 pub(super) const DIVERGED: &str = "diverged";
 pub(super) const FAILED_WRITE: &str = "failed write";
+pub(super) const MONITOR: &str = "monitor";
 /// The maximum number of stories about one class of anomalies.
 pub(super) const MAX_PER_CLASS: usize = 3;
 /// The maximum number of faults that a sentence names, and that a timeline shows.
@@ -171,6 +172,34 @@ impl Sources<'_> {
         let mut steps = interval.steps();
         steps.push(Step::of(write, format!("write{}: not acknowledged", via(write)), Role::Write));
         Some(Story::new(FAILED_WRITE, text, Anchor::Completion(refused.index), steps))
+    }
+
+    pub(super) fn violation(&self, violation: &MonitorViolation) -> Story {
+        let MonitorViolation { cart, add_id, index, time_ns, why } = violation;
+        let addition = Addition::new(self, cart, add_id);
+        let is_proof = |operation: &Operation| operation.has_event(Some(*index));
+        let mut text = format!("In {cart}{}, {why}.", at(*time_ns));
+        if let Some(proof) = addition.find(is_proof) {
+            let kind = if proof.is_read() { read_kind(proof) } else { "write" };
+            text += &format!(" The request is client {}'s {kind}{}.", proof.client, via(proof));
+        }
+
+        let mut steps = addition.writes();
+        steps.extend(addition.reads(is_proof));
+        if let Some(write) = addition.find(|it| addition.is_added_by(it)) {
+            let outcome = if write.is_ok() {
+                format!("acknowledged{}", acknowledgement(write))
+            } else {
+                format!("sent{} and not acknowledged", via(write))
+            };
+            text += &format!(" The item is {}, {outcome}.", addition.name());
+            let during = self.faults.between(write.invoked.time_ns, *time_ns).collect::<Vec<_>>();
+            if !during.is_empty() {
+                text += &format!(" The time between the two overlapped {}.", named(&during));
+            }
+            steps.extend(Interval { during, ..Interval::default() }.steps());
+        }
+        Story::new(MONITOR, text, Anchor::Item(add_id.clone()), steps)
     }
 }
 

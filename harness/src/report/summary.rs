@@ -95,7 +95,9 @@ impl Summary {
         }
 
         summary.diagnosis = check.diagnose(history, &writable, traces);
-        judged.monitors.iter().for_each(|found| monitors::explain(found, &mut summary.diagnosis));
+        for found in &judged.monitors {
+            monitors::explain(found, history, &mut summary.diagnosis);
+        }
         if let Some(found) = &ending.audit {
             let after_losses = summary.properties.len().min(1);
             let properties = audit::properties(found, totals.error.is_none());

@@ -180,6 +180,14 @@ impl History {
         open.0.into_values().for_each(visit);
     }
 
+    /// Returns the operations that match, in the order of their invocations.
+    pub(super) fn select(&self, is_wanted: impl Fn(&Operation) -> bool) -> Vec<Operation> {
+        let mut operations = Vec::new();
+        self.scan(|operation| operations.extend(is_wanted(&operation).then_some(operation)));
+        operations.sort_by_key(|operation| operation.invoked.index);
+        operations
+    }
+
     /// Counts the reads that went backwards, in two more passes. Those that miss only the `lost`
     /// additions do not count.
     pub(super) fn count_backward_reads(&self, lost: &[String]) -> u64 {
