@@ -18,6 +18,8 @@ pub(crate) const DEFAULT_NODE: &str = "127.0.0.1:7400";
 /// All nodes of `cartwheel dev`, so that commands keep working while some of them are down.
 const DEV_NODES: [&str; 5] =
     [DEFAULT_NODE, "127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403", "127.0.0.1:7404"];
+/// The longest wait for a handshake, so that a frozen node does not use up a long `--timeout`.
+const MAX_HANDSHAKE: Duration = Duration::from_secs(5);
 /// The environment variable that replaces `--node`.
 pub(crate) const NODE_VARIABLE: &str = "CARTWHEEL_NODE";
 
@@ -142,10 +144,12 @@ impl KeyFormat {
 }
 
 impl Target {
-    /// How to connect to nodes.
+    /// How to connect to nodes. A longer `--timeout` also allows a slower handshake.
     pub(crate) fn connecting(&self) -> Result<ConnectOptions, Failure> {
         let tls = self.certificate.read()?;
-        Ok(ConnectOptions { tls, cluster: self.cluster, ..ConnectOptions::default() })
+        let default = ConnectOptions::default();
+        let handshake = (self.timeout / 5).clamp(default.handshake, MAX_HANDSHAKE);
+        Ok(ConnectOptions { tls, cluster: self.cluster, handshake, ..default })
     }
 
     /// Connects to the first node that answers.

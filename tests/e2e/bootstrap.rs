@@ -145,6 +145,20 @@ fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
     });
 }
 
+/// Regression test: a handshake had one second, whatever `--timeout` said.
+#[test]
+fn long_timeout_lets_a_command_connect_over_a_slow_link() {
+    run(async {
+        let cluster = TestCluster::start(3).await;
+        let node = cluster.nodes.addresses()[0];
+        let slow = Proxy::delaying(node, Duration::from_millis(550)).expect("a proxy");
+        let address = slow.address().to_string();
+        let ring = move || cartwheel(&["ring", "--node", &address, "--timeout", "60s"]);
+        let (code, said) = spawn_blocking(ring).await.expect("it ends");
+        assert_eq!(code, 0, "{said}");
+    });
+}
+
 #[test]
 fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
     let dir = tempfile::tempdir().expect("a directory");
