@@ -396,8 +396,8 @@ fn table(summary: &Summary, jobs: usize) -> String {
     let kinds: String = kinds.collect();
 
     [
-        format!("  clusters {clusters} in {took:.0} s, {:.0} per second", *clusters as f64 / took),
-        format!("  time     {hours:.2} h simulated, {speed:.0} × real time per thread"),
+        format!("  clusters {clusters} in {took:.0} s, {:.1} per second", *clusters as f64 / took),
+        format!("  time     {hours:.2} h simulated, {speed:.1} × real time per thread"),
         format!("  faults   {faults}"),
         format!(
             "  messages {} sent, {} lost, {} duplicated, {} delayed, {} buffered in partitions",

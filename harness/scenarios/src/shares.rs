@@ -62,11 +62,12 @@ impl Shares {
         ])
     }
 
-    /// Returns a line for each share.
+    /// Returns a line for each share that has cases.
     pub fn lines(&self) -> impl Iterator<Item = String> {
         self.0
             .iter()
             .zip(MEASURES)
+            .filter(|(share, _)| share.total > 0)
             .map(|(share, (what, _))| format!("{:5.1}% of {} {what}", share.percent(), share.total))
     }
 

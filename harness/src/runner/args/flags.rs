@@ -82,7 +82,7 @@ Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.";
 #[command(after_help = "Use --help for all options, the list of nemeses and examples.")]
 #[command(after_long_help = format!("{}\n\n{EXAMPLES}", nemeses_help()))]
 pub struct CampaignArgs {
-    /// How long the workload runs, not counting waits for layout changes
+    /// How long the workload runs, not counting waits for slow clients or for layout changes
     #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = parse_time_limit)]
     time_limit: Duration,
     /// Seed of the fault schedule and the workload [default: random]
