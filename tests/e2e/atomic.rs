@@ -5,7 +5,7 @@ use std::time::Duration;
 use cartwheel_client::{Atomic, AtomicError, Client, Error, Options, Update, Versioned};
 use futures::future::join_all;
 
-use crate::cluster::{TestCluster, run};
+use crate::cluster::TestCluster;
 
 const CLIENTS: u64 = 8;
 const DRAWS_PER_CLIENT: u64 = 10;
@@ -13,31 +13,28 @@ const DRAWS_PER_CLIENT: u64 = 10;
 /// Long enough that no operation gives up on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-#[test]
-fn atomic_registers_are_linearizable_and_need_a_quorum() {
-    run(async {
-        let cluster = TestCluster::start(3).await;
-        let addresses = cluster.nodes.addresses();
-        let client = Client::connect(addresses.iter().map(ToString::to_string)).await;
-        let client = client.expect("a client");
-        let atomic = client.atomic(Options::bucket("orders").with_timeout(TIMEOUT));
+#[tokio::test]
+async fn atomic_registers_are_linearizable_and_need_a_quorum() {
+    let cluster = TestCluster::start(3).await;
+    let addresses = cluster.nodes.addresses();
+    let client = Client::connect(addresses.iter().map(ToString::to_string)).await;
+    let client = client.expect("a client");
+    let atomic = client.atomic(Options::bucket("orders").with_timeout(TIMEOUT));
 
-        concurrent_increments_draw_distinct_numbers(&atomic).await;
-        swaps_check_their_condition_and_deletions_count(&atomic).await;
-        bad_requests_are_rejected_without_effect(&client, &atomic).await;
+    concurrent_increments_draw_distinct_numbers(&atomic).await;
+    swaps_check_their_condition_and_deletions_count(&atomic).await;
+    bad_requests_are_rejected_without_effect(&client, &atomic).await;
 
-        cluster.kill(0).await;
-        let written = atomic.update(b"counter", increment).await.expect("two owners are a quorum");
-        assert_eq!(written.version, CLIENTS * DRAWS_PER_CLIENT + 1);
+    cluster.kill(0).await;
+    let written = atomic.update(b"counter", increment).await.expect("two owners are a quorum");
+    assert_eq!(written.version, CLIENTS * DRAWS_PER_CLIENT + 1);
 
-        cluster.kill(1).await;
-        let hasty =
-            client.atomic(Options::bucket("orders").with_timeout(Duration::from_millis(300)));
-        let refused = hasty.update(b"counter", increment).await;
-        let Err(AtomicError::Unavailable(cause)) = refused else { panic!("{refused:?}") };
-        assert_ne!(cause, Error::Contended, "the lost quorum must be named");
-        cluster.nodes.stop().await;
-    });
+    cluster.kill(1).await;
+    let hasty = client.atomic(Options::bucket("orders").with_timeout(Duration::from_millis(300)));
+    let refused = hasty.update(b"counter", increment).await;
+    let Err(AtomicError::Unavailable(cause)) = refused else { panic!("{refused:?}") };
+    assert_ne!(cause, Error::Contended, "the lost quorum must be named");
+    cluster.nodes.stop().await;
 }
 
 async fn concurrent_increments_draw_distinct_numbers(atomic: &Atomic) {

@@ -6,7 +6,7 @@ use cartwheel_client::{AddId, Client, Options};
 use futures::{StreamExt, stream};
 
 use crate::{
-    cluster::{TestCluster, run},
+    cluster::TestCluster,
     command::cartwheel,
     running::{MAX_WAIT, Running},
 };
@@ -91,75 +91,73 @@ async fn begin_to_restore(client: &Client, from: &str, node: &str, dir: &std::pa
     drop(restoring);
 }
 
-#[test]
-fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
-    run(async {
-        let dir = tempfile::tempdir().expect("a directory");
-        let monday = dir.path().join("monday");
-        let monday = monday.to_str().expect("UTF-8");
-        let old = TestCluster::start(3).await;
-        let new = TestCluster::start(3).await;
-        let from = old.nodes.addresses()[0].to_string();
-        let into = new.nodes.addresses()[0].to_string();
-        let old_client = Client::connect([from.as_str()]).await.expect("it answers");
-        let new_client = Client::connect([into.as_str()]).await.expect("it answers");
+#[tokio::test]
+async fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let monday = dir.path().join("monday");
+    let monday = monday.to_str().expect("UTF-8");
+    let old = TestCluster::start(3).await;
+    let new = TestCluster::start(3).await;
+    let from = old.nodes.addresses()[0].to_string();
+    let into = new.nodes.addresses()[0].to_string();
+    let old_client = Client::connect([from.as_str()]).await.expect("it answers");
+    let new_client = Client::connect([into.as_str()]).await.expect("it answers");
 
-        let before = back_up_under_load(&old_client, &from, monday).await;
-        assert_eq!(before.values().map(Vec::len).sum::<usize>(), CARTS * ADDITIONS);
-        let (code, said) = cartwheel(&["backup", "verify", monday]);
-        assert_eq!(code, 0, "{said}");
+    let before = back_up_under_load(&old_client, &from, monday).await;
+    assert_eq!(before.values().map(Vec::len).sum::<usize>(), CARTS * ADDITIONS);
+    let (code, said) = cartwheel(&["backup", "verify", monday]);
+    assert_eq!(code, 0, "{said}");
 
-        begin_to_restore(&new_client, monday, &into, dir.path()).await;
-        let began = Instant::now();
-        // A node that lacks the new layout still accepts writes.
-        let add = ["cart", "add", "ann", "milk", "--node", &into, "--timeout", "1s"];
-        loop {
-            let (code, said) = cartwheel(&add);
-            if code == 1 && said.contains("closed until a restore") {
-                break;
-            }
-            assert!(began.elapsed() < MAX_WAIT, "clients are not refused: {code}: {said}");
+    begin_to_restore(&new_client, monday, &into, dir.path()).await;
+    let began = Instant::now();
+    // A node that lacks the new layout still accepts writes.
+    let add = ["cart", "add", "ann", "milk", "--node", &into, "--timeout", "1s"];
+    loop {
+        let (code, said) = cartwheel(&add);
+        if code == 1 && said.contains("closed until a restore") {
+            break;
         }
-        let (code, said) = cartwheel(&["restore", monday, "--node", &into]);
-        assert_eq!(code, 0, "{said}");
-        let mut expected = before.clone();
-        check_all(&new_client, "carts", &expected, "restored").await;
-        let colours = new_client.get(b"colour", &Options::default()).await.expect("it is read");
-        let mut values = colours.values.clone();
-        values.sort_unstable();
-        assert_eq!(values, [&b"blue"[..], b"red"], "siblings stay siblings");
-        merge(&mut expected, add_to_all(&new_client, "carts", "bread").await);
-        check_all(&new_client, "carts", &expected, "after more additions").await;
-        let (code, said) = cartwheel(&["restore", monday, "--node", &into]);
-        assert!(code == 1 && said.contains("is not empty"), "{code}: {said}");
+        assert!(began.elapsed() < MAX_WAIT, "clients are not refused: {code}: {said}");
+    }
+    let (code, said) = cartwheel(&["restore", monday, "--node", &into]);
+    assert_eq!(code, 0, "{said}");
+    let mut expected = before.clone();
+    check_all(&new_client, "carts", &expected, "restored").await;
+    let colours = new_client.get(b"colour", &Options::default()).await.expect("it is read");
+    let mut values = colours.values.clone();
+    values.sort_unstable();
+    assert_eq!(values, [&b"blue"[..], b"red"], "siblings stay siblings");
+    merge(&mut expected, add_to_all(&new_client, "carts", "bread").await);
+    check_all(&new_client, "carts", &expected, "after more additions").await;
+    let (code, said) = cartwheel(&["restore", monday, "--node", &into]);
+    assert!(code == 1 && said.contains("is not empty"), "{code}: {said}");
 
-        // Beside the original: its nodes still run, and count the writes that come next.
-        let beside = ["--bucket", "carts", "--as", "monday", "--node", &from];
-        let (code, said) = cartwheel(&[&["restore", monday][..], &beside].concat());
-        assert_eq!(code, 0, "{said}");
-        let mut expected = before.clone();
-        merge(&mut expected, add_to_all(&old_client, "monday", "bread").await);
-        check_all(&old_client, "monday", &expected, "beside the original").await;
-        old.nodes.stop().await;
+    // Beside the original: its nodes still run, and count the writes that come next.
+    let beside = ["--bucket", "carts", "--as", "monday", "--node", &from];
+    let (code, said) = cartwheel(&[&["restore", monday][..], &beside].concat());
+    assert_eq!(code, 0, "{said}");
+    let mut expected = before.clone();
+    merge(&mut expected, add_to_all(&old_client, "monday", "bread").await);
+    check_all(&old_client, "monday", &expected, "beside the original").await;
+    old.nodes.stop().await;
 
-        // From what the stopped nodes left, one of them missing.
-        let rest = dir.path().join("rest");
-        let rest = rest.to_str().expect("UTF-8");
-        let stores = [old.store(0), old.store(2)].map(|store| store.display().to_string());
-        let [first, third] = &stores;
-        let (code, said) = cartwheel(&["backup", "--to", rest, "--from-stores", first, third]);
-        assert!(code == 0 && said.contains("unavailable: n2 "), "{code}: {said}");
-        let arguments = ["restore", rest, "--bucket", "carts", "--as", "rest", "--node", &into];
-        let (code, said) = cartwheel(&arguments);
-        assert_eq!(code, 0, "{said}");
-        check_all(&new_client, "rest", &before, "from stores").await;
+    // From what the stopped nodes left, one of them missing.
+    let rest = dir.path().join("rest");
+    let rest = rest.to_str().expect("UTF-8");
+    let stores = [old.store(0), old.store(2)].map(|store| store.display().to_string());
+    let [first, third] = &stores;
+    let (code, said) = cartwheel(&["backup", "--to", rest, "--from-stores", first, third]);
+    assert!(code == 0 && said.contains("unavailable: n2 "), "{code}: {said}");
+    let arguments = ["restore", rest, "--bucket", "carts", "--as", "rest", "--node", &into];
+    let (code, said) = cartwheel(&arguments);
+    assert_eq!(code, 0, "{said}");
+    check_all(&new_client, "rest", &before, "from stores").await;
 
-        // With W stores missing, the restore finishes but does not report success.
-        let one = dir.path().join("one").display().to_string();
-        assert_eq!(cartwheel(&["backup", "--to", &one, "--from-stores", first]).0, 2);
-        let arguments = ["restore", &one, "--bucket", "carts", "--as", "one", "--node", &into];
-        let (code, said) = cartwheel(&arguments);
-        assert!(code == 2 && said.contains("bucket one: restored"), "{code}: {said}");
-        new.nodes.stop().await;
-    });
+    // With W stores missing, the restore finishes but does not report success.
+    let one = dir.path().join("one").display().to_string();
+    assert_eq!(cartwheel(&["backup", "--to", &one, "--from-stores", first]).0, 2);
+    let arguments = ["restore", &one, "--bucket", "carts", "--as", "one", "--node", &into];
+    let (code, said) = cartwheel(&arguments);
+    assert!(code == 2 && said.contains("bucket one: restored"), "{code}: {said}");
+    new.nodes.stop().await;
 }

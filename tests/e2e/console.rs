@@ -13,7 +13,7 @@ use cartwheel_harness::cluster::process::NetworkKind;
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{TestCluster, add_id, run},
+    cluster::{TestCluster, add_id},
     http::{http, send},
     running::MAX_WAIT,
 };
@@ -41,69 +41,61 @@ fn hints(nodes: &[Value]) -> u64 {
     nodes.iter().filter_map(|node| node["hints"].as_u64()).sum()
 }
 
-#[test]
-fn hints_for_a_dead_node_build_up_and_drain() {
-    run(async {
-        let options = [("shards", "1"), ("suspect-after", "3")];
-        let cluster = TestCluster::start_serving_http(5, &options).await;
-        let console = http(&cluster, 1);
-        cluster.kill(0).await;
-        // A suspected owner is offered one page of hints, but all of its hints must be counted.
-        until_nodes(console, |nodes| {
-            nodes[1..].iter().all(|node| node["suspects"] == json!(["n1"]))
-        })
+#[tokio::test]
+async fn hints_for_a_dead_node_build_up_and_drain() {
+    let options = [("shards", "1"), ("suspect-after", "3")];
+    let cluster = TestCluster::start_serving_http(5, &options).await;
+    let console = http(&cluster, 1);
+    cluster.kill(0).await;
+    // A suspected owner is offered one page of hints, but all of its hints must be counted.
+    until_nodes(console, |nodes| nodes[1..].iter().all(|node| node["suspects"] == json!(["n1"])))
         .await;
-        let mut hinted = Vec::new();
-        for cart in (0..).map(|number| format!("cart-{number}")) {
-            let owners = cluster.nodes.owners("carts", &cart).await.expect("owners");
-            if owners.contains(&NodeNumber(0)) {
-                cluster.add(None, &cart, &add_id(), Some(3)).await.expect("a sloppy quorum");
-                hinted.push(cart);
-            }
-            if hinted.len() == 20 {
-                break;
-            }
+    let mut hinted = Vec::new();
+    for cart in (0..).map(|number| format!("cart-{number}")) {
+        let owners = cluster.nodes.owners("carts", &cart).await.expect("owners");
+        if owners.contains(&NodeNumber(0)) {
+            cluster.add(None, &cart, &add_id(), Some(3)).await.expect("a sloppy quorum");
+            hinted.push(cart);
         }
-        until_nodes(console, |nodes| hints(nodes) >= 20).await;
+        if hinted.len() == 20 {
+            break;
+        }
+    }
+    until_nodes(console, |nodes| hints(nodes) >= 20).await;
 
-        let found = get(console, &format!("/v1/copies/carts/{}", hinted[0]));
-        let copies = found["copies"].as_array().expect("a list of copies");
-        let dead = json!({ "name": "n1", "is_owner": true, "why": "no answer" });
-        assert!(copies[..3].contains(&dead), "{found}");
-        assert_eq!(copies[3]["is_owner"], false, "{found}");
-        assert_eq!(copies[3]["content"], json!(["1 × milk"]), "{found}");
+    let found = get(console, &format!("/v1/copies/carts/{}", hinted[0]));
+    let copies = found["copies"].as_array().expect("a list of copies");
+    let dead = json!({ "name": "n1", "is_owner": true, "why": "no answer" });
+    assert!(copies[..3].contains(&dead), "{found}");
+    assert_eq!(copies[3]["is_owner"], false, "{found}");
+    assert_eq!(copies[3]["content"], json!(["1 × milk"]), "{found}");
 
-        cluster.restart(0).await;
-        until_nodes(console, |nodes| nodes[0]["why"].is_null() && hints(nodes) == 0).await;
-    });
+    cluster.restart(0).await;
+    until_nodes(console, |nodes| nodes[0]["why"].is_null() && hints(nodes) == 0).await;
 }
 
-#[test]
-fn clock_names_a_node_after_its_restart() {
-    run(async {
-        let cluster = TestCluster::start_with_http().await;
-        cluster.add(Some(0), "ann", &add_id(), Some(3)).await.expect("a quorum");
-        cluster.kill(0).await;
-        cluster.restart(0).await;
-        let console = http(&cluster, 1);
-        until_nodes(console, |nodes| nodes[0]["why"].is_null()).await;
-        let found = get(console, "/v1/copies/carts/ann");
-        let entry = &found["copies"][0]["clock"][0];
-        assert_eq!((&entry["node"], &entry["counter"]), (&json!("n1"), &json!(1)), "{found}");
-    });
+#[tokio::test]
+async fn clock_names_a_node_after_its_restart() {
+    let cluster = TestCluster::start_with_http().await;
+    cluster.add(Some(0), "ann", &add_id(), Some(3)).await.expect("a quorum");
+    cluster.kill(0).await;
+    cluster.restart(0).await;
+    let console = http(&cluster, 1);
+    until_nodes(console, |nodes| nodes[0]["why"].is_null()).await;
+    let found = get(console, "/v1/copies/carts/ann");
+    let entry = &found["copies"][0]["clock"][0];
+    assert_eq!((&entry["node"], &entry["counter"]), (&json!("n1"), &json!(1)), "{found}");
 }
 
-#[test]
-fn status_is_served_while_the_first_member_is_paused() {
-    run(async {
-        let cluster = TestCluster::start_with_http().await;
-        let first = get(http(&cluster, 0), "/v1/status")["ring"]["members"][0]["name"].clone();
-        let paused = (0..3).find(|node| first == NodeNumber(*node).to_string()).expect("a member");
-        let pause = Pause { node: NodeNumber(paused) };
-        cluster.nodes.begin(paused, &pause.into()).await.expect("a pause");
-        let status = get(http(&cluster, (paused + 1) % 3), "/v1/status");
-        assert!(status["nodes"][paused]["why"].is_string(), "{status}");
-    });
+#[tokio::test]
+async fn status_is_served_while_the_first_member_is_paused() {
+    let cluster = TestCluster::start_with_http().await;
+    let first = get(http(&cluster, 0), "/v1/status")["ring"]["members"][0]["name"].clone();
+    let paused = (0..3).find(|node| first == NodeNumber(*node).to_string()).expect("a member");
+    let pause = Pause { node: NodeNumber(paused) };
+    cluster.nodes.begin(paused, &pause.into()).await.expect("a pause");
+    let status = get(http(&cluster, (paused + 1) % 3), "/v1/status");
+    assert!(status["nodes"][paused]["why"].is_string(), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

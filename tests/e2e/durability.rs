@@ -6,7 +6,7 @@ use cartwheel_campaign::cluster_api::Cluster;
 use futures::future::{join_all, select};
 use tokio::sync::watch;
 
-use crate::cluster::{TestCluster, add_id, run};
+use crate::cluster::{TestCluster, add_id};
 
 const NODES: usize = 3;
 const ROUNDS: usize = 10;
@@ -15,27 +15,25 @@ const WRITERS: usize = 8;
 const ACKNOWLEDGED_PER_ROUND: usize = 40;
 const ROUND_WITHIN: Duration = Duration::from_secs(60);
 
-#[test]
-fn killing_all_nodes_at_once_under_load_loses_nothing_acknowledged() {
-    run(async {
-        let cluster = TestCluster::start(NODES).await;
-        let acknowledged = RefCell::new(BTreeMap::<String, Vec<String>>::new());
-        for round in 0..ROUNDS {
-            let load = restart_under_load(&cluster, &acknowledged, round);
-            let done = tokio::time::timeout(ROUND_WITHIN, load).await;
-            done.unwrap_or_else(|_| panic!("round {round} had too few acknowledgements"));
-            cluster.nodes.ready().await.expect("all nodes answer again");
-            let so_far = acknowledged.borrow().clone();
-            for (cart, ids) in &so_far {
-                let shown = cluster.show(None, cart, Some(2)).await;
-                let lost: Vec<_> = ids.iter().filter(|id| !shown.contains(id)).collect();
-                assert!(lost.is_empty(), "round {round}: {cart} has lost {lost:?}");
-            }
+#[tokio::test]
+async fn killing_all_nodes_at_once_under_load_loses_nothing_acknowledged() {
+    let cluster = TestCluster::start(NODES).await;
+    let acknowledged = RefCell::new(BTreeMap::<String, Vec<String>>::new());
+    for round in 0..ROUNDS {
+        let load = restart_under_load(&cluster, &acknowledged, round);
+        let done = tokio::time::timeout(ROUND_WITHIN, load).await;
+        done.unwrap_or_else(|_| panic!("round {round} had too few acknowledgements"));
+        cluster.nodes.ready().await.expect("all nodes answer again");
+        let so_far = acknowledged.borrow().clone();
+        for (cart, ids) in &so_far {
+            let shown = cluster.show(None, cart, Some(2)).await;
+            let lost: Vec<_> = ids.iter().filter(|id| !shown.contains(id)).collect();
+            assert!(lost.is_empty(), "round {round}: {cart} has lost {lost:?}");
         }
-        let total: usize = acknowledged.borrow().values().map(Vec::len).sum();
-        assert!(total >= ROUNDS * ACKNOWLEDGED_PER_ROUND, "only {total} were acknowledged");
-        cluster.nodes.stop().await;
-    });
+    }
+    let total: usize = acknowledged.borrow().values().map(Vec::len).sum();
+    assert!(total >= ROUNDS * ACKNOWLEDGED_PER_ROUND, "only {total} were acknowledged");
+    cluster.nodes.stop().await;
 }
 
 /// Kills and restarts all nodes while each writer adds to its own cart.

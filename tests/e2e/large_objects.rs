@@ -18,7 +18,7 @@ use cartwheel_client::{Client, NodeId, Options, Target};
 use cartwheel_harness::cluster::wait_until_quiet;
 use futures::{StreamExt, stream};
 
-use crate::cluster::{TestCluster, run};
+use crate::cluster::TestCluster;
 
 const MEMORY_MIB: u64 = 512;
 const KEYS: usize = 10;
@@ -125,30 +125,29 @@ fn options() -> Options {
     Options::default().with_timeout(MAX_WAIT)
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "writes gigabytes and takes minutes"]
-fn large_objects_are_written_apart_merged_read_and_emptied_within_the_budget() {
+async fn large_objects_are_written_apart_merged_read_and_emptied_within_the_budget() {
     if cfg!(not(target_os = "linux")) {
         writeln!(stderr(), "skipped: measuring peak memory needs Linux").expect("it is open");
         return;
     }
-    run(async {
-        let mut stage = Stage::start().await;
-        stage.write_apart().await;
-        stage.check("written").await;
-        stage.quiet().await;
-        stage.check("merged").await;
-        stage.read().await;
-        stage.check("read").await;
-        stage.empty().await;
-        stage.quiet().await;
-        stage.check("emptied").await;
-        stage.cluster.nodes.stop().await;
-        assert_eq!(
-            stage.cluster.nodes.unexpected_errors(),
-            Vec::<String>::new(),
-            "they end when told to"
-        );
-        assert_eq!(stage.over, Vec::<String>::new());
-    });
+
+    let mut stage = Stage::start().await;
+    stage.write_apart().await;
+    stage.check("written").await;
+    stage.quiet().await;
+    stage.check("merged").await;
+    stage.read().await;
+    stage.check("read").await;
+    stage.empty().await;
+    stage.quiet().await;
+    stage.check("emptied").await;
+    stage.cluster.nodes.stop().await;
+    assert_eq!(
+        stage.cluster.nodes.unexpected_errors(),
+        Vec::<String>::new(),
+        "they end when told to"
+    );
+    assert_eq!(stage.over, Vec::<String>::new());
 }

@@ -11,7 +11,7 @@ use cartwheel_campaign::fault::{Fault, Join, Leave, NodeNumber, Replace, Weight,
 use cartwheel_client::{Client, Directory, NodeId, Zone, members::Member};
 use cartwheel_environment::rng::Rng;
 
-use super::cluster::{TestCluster, run};
+use super::cluster::TestCluster;
 
 /// The fewest members.
 const MIN_MEMBERS: usize = 4;
@@ -30,16 +30,16 @@ struct Targets {
     join: f64,
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "slow: changes the members of a live cluster many times"]
-fn layouts_stay_balanced_through_thirty_random_commands() {
+async fn layouts_stay_balanced_through_thirty_random_commands() {
     let commands = random_commands(1, 30, 1);
-    run(live_through(1, &commands, &Targets { load: 1.05, join: 1.2 }));
+    live_through(1, &commands, &Targets { load: 1.05, join: 1.2 }).await;
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "slow: changes the members of a live cluster many times"]
-fn layouts_span_three_zones_through_sixteen_random_commands() {
+async fn layouts_span_three_zones_through_sixteen_random_commands() {
     let commands = random_commands(9, 16, 3);
     let joins_in = |zone: usize| {
         let joins = |fault: &Fault| matches!(fault, Fault::Join(join) if join.zone.0 == zone);
@@ -47,7 +47,7 @@ fn layouts_span_three_zones_through_sixteen_random_commands() {
     };
     let zones = (0..3).filter(|zone| joins_in(*zone) > 0).count();
     assert!(zones > 1, "joins in several zones: {commands:?}");
-    run(live_through(3, &commands, &Targets { load: 1.25, join: 1.5 }));
+    live_through(3, &commands, &Targets { load: 1.25, join: 1.5 }).await;
 }
 
 /// A change of the members.

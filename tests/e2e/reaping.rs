@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    cluster::{TestCluster, run},
+    cluster::TestCluster,
     command::cartwheel,
     refusals::{Row, check},
     running::eventually,
@@ -20,52 +20,50 @@ fn reaped(node: &str, arguments: &[&str]) -> u64 {
     records(&serde_json::from_str(&said).expect("a report"))
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "slow: waits for reaps"]
-fn tombstones_are_reaped_unless_a_node_is_down() {
-    run(async {
-        let cluster = TestCluster::start(3).await;
-        let node = cluster.nodes.addresses()[0].to_string();
-        let strictly = ["--strict", "-w", "3", "--node", node.as_str()];
-        for arguments in [&["cart", "add", "ann", "milk"][..], &["cart", "remove", "ann", "milk"]] {
-            let (code, said) = cartwheel(&[arguments, &strictly].concat());
-            assert_eq!(code, 0, "{arguments:?} said:\n{said}");
-        }
-        let rows: &[Row<'_>] = &[
-            (&["reap", "--at", "n9"], 254, "unknown node 'n9'; expected one of n1, n2, n3"),
-            (&["reap", "--older-than", "long"], 254, "--older-than"),
-        ];
-        check(&node, rows);
+async fn tombstones_are_reaped_unless_a_node_is_down() {
+    let cluster = TestCluster::start(3).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let strictly = ["--strict", "-w", "3", "--node", node.as_str()];
+    for arguments in [&["cart", "add", "ann", "milk"][..], &["cart", "remove", "ann", "milk"]] {
+        let (code, said) = cartwheel(&[arguments, &strictly].concat());
+        assert_eq!(code, 0, "{arguments:?} said:\n{said}");
+    }
+    let rows: &[Row<'_>] = &[
+        (&["reap", "--at", "n9"], 254, "unknown node 'n9'; expected one of n1, n2, n3"),
+        (&["reap", "--older-than", "long"], 254, "--older-than"),
+    ];
+    check(&node, rows);
 
-        assert_eq!(reaped(&node, &[]), 0, "nothing is older than a day");
-        let mut freed = 0;
-        for _ in 0..10 {
-            // The first run learns which runs of the nodes go on, and may give up pages for the
-            // next one.
-            freed += reaped(&node, &["--older-than", "0s"]);
-            if freed > 0 {
-                break;
-            }
+    assert_eq!(reaped(&node, &[]), 0, "nothing is older than a day");
+    let mut freed = 0;
+    for _ in 0..10 {
+        // The first run learns which runs of the nodes go on, and may give up pages for the
+        // next one.
+        freed += reaped(&node, &["--older-than", "0s"]);
+        if freed > 0 {
+            break;
         }
-        assert_eq!(freed, 3, "the cart is gone from each owner");
-        let log = cluster.read_log(0);
-        let mut views = log.lines().filter_map(|line| line.split_once(" view=v"));
-        assert!(views.all(|(_, id)| id.matches('.').count() < 2), "a view bump is logged:\n{log}");
-        let (code, said) = cartwheel(&["reap", "--show", "--node", &node]);
-        assert!(code == 0 && said.contains("n3: done"), "{said}");
+    }
+    assert_eq!(freed, 3, "the cart is gone from each owner");
+    let log = cluster.read_log(0);
+    let mut views = log.lines().filter_map(|line| line.split_once(" view=v"));
+    assert!(views.all(|(_, id)| id.matches('.').count() < 2), "a view bump is logged:\n{log}");
+    let (code, said) = cartwheel(&["reap", "--show", "--node", &node]);
+    assert!(code == 0 && said.contains("n3: done"), "{said}");
 
-        cluster.kill(2).await;
-        // The first command leaves a run behind that waits for n3, and the second outlasts it.
-        let (code, said) = cartwheel(&["reap", "--wait", "0s", "--node", &node]);
-        assert_ne!(code, 0, "{said}");
-        let (code, said) = cartwheel(&["reap", "--node", &node]);
-        assert_eq!(code, 1, "{said}");
-        assert!(said.contains("n3 is unreachable"), "it does not name n3:\n{said}");
-        // Of the dead node alone: no other one can have noticed for it.
-        let (code, said) = cartwheel(&["reap", "--at", "n3", "--node", &node]);
-        assert!(code == 1 && said.contains("stopped at n3: n3 is unreachable"), "{code}: {said}");
-        cluster.nodes.stop().await;
-    });
+    cluster.kill(2).await;
+    // The first command leaves a run behind that waits for n3, and the second outlasts it.
+    let (code, said) = cartwheel(&["reap", "--wait", "0s", "--node", &node]);
+    assert_ne!(code, 0, "{said}");
+    let (code, said) = cartwheel(&["reap", "--node", &node]);
+    assert_eq!(code, 1, "{said}");
+    assert!(said.contains("n3 is unreachable"), "it does not name n3:\n{said}");
+    // Of the dead node alone: no other one can have noticed for it.
+    let (code, said) = cartwheel(&["reap", "--at", "n3", "--node", &node]);
+    assert!(code == 1 && said.contains("stopped at n3: n3 is unreachable"), "{code}: {said}");
+    cluster.nodes.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,7 +8,7 @@ use cartwheel_campaign::{
 };
 use cartwheel_client::{ConnectOptions, Connection};
 
-use crate::cluster::{TestCluster, run};
+use crate::cluster::TestCluster;
 
 /// Timeout of whatever the test waits for.
 const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -57,22 +57,20 @@ async fn settle(cluster: &TestCluster) {
 
 /// Seed 1008 of the campaigns of 2026-12-22 was *unknown*: the node was thought to have kept its
 /// store, and came up as another one at its next start.
-#[test]
+#[tokio::test]
 #[ignore = "slow: waits for a late replacement"]
-fn harness_tracks_a_node_whose_id_changes_long_after_a_rollback() {
-    run(async {
-        let cluster = TestCluster::start_linked(3, &[("gossip-every", "200ms")]).await;
-        for is_restarted in [true, false] {
-            roll_back_unnoticed(&cluster).await;
-            if is_restarted {
-                cluster.kill(N3.0).await;
-                cluster.restart(N3.0).await;
-            }
-            settle(&cluster).await;
-            let owners = cluster.nodes.owners("carts", "ann").await;
-            assert_eq!(owners.expect("they are known").len(), 3, "restarted: {is_restarted}");
+async fn harness_tracks_a_node_whose_id_changes_long_after_a_rollback() {
+    let cluster = TestCluster::start_linked(3, &[("gossip-every", "200ms")]).await;
+    for is_restarted in [true, false] {
+        roll_back_unnoticed(&cluster).await;
+        if is_restarted {
+            cluster.kill(N3.0).await;
+            cluster.restart(N3.0).await;
         }
-        assert_eq!(cluster.nodes.unexpected_errors(), [""; 0]);
-        cluster.nodes.stop().await;
-    });
+        settle(&cluster).await;
+        let owners = cluster.nodes.owners("carts", "ann").await;
+        assert_eq!(owners.expect("they are known").len(), 3, "restarted: {is_restarted}");
+    }
+    assert_eq!(cluster.nodes.unexpected_errors(), [""; 0]);
+    cluster.nodes.stop().await;
 }
