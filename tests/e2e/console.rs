@@ -1,9 +1,6 @@
 //! The routes behind the console, while nodes are down or cut off.
 
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::net::SocketAddr;
 
 use cartwheel_campaign::{
     cluster_api::Cluster,
@@ -15,7 +12,7 @@ use serde_json::{Value, json};
 use crate::{
     cluster::{TestCluster, add_id},
     http::{http, send},
-    running::MAX_WAIT,
+    running::{MAX_WAIT, poll},
 };
 
 fn get(from: SocketAddr, path: &str) -> Value {
@@ -26,15 +23,9 @@ fn get(from: SocketAddr, path: &str) -> Value {
 
 /// Polls the status until its list of nodes meets a condition.
 async fn until_nodes(from: SocketAddr, is_met: impl Fn(&[Value]) -> bool) {
-    let began = Instant::now();
-    loop {
-        let status = get(from, "/v1/status");
-        if is_met(status["nodes"].as_array().expect("a list of nodes")) {
-            return;
-        }
-        assert!(began.elapsed() < MAX_WAIT, "{}", status["nodes"]);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let read = async || get(from, "/v1/status")["nodes"].take();
+    let is_expected = |nodes: &Value| is_met(nodes.as_array().expect("a list of nodes"));
+    poll(MAX_WAIT, "the nodes are as expected", read, is_expected).await;
 }
 
 fn hints(nodes: &[Value]) -> u64 {

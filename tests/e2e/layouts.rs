@@ -1,17 +1,13 @@
 //! Layouts of a live cluster whose members change many times in a row: every layout is balanced and
 //! spans its zones, and a join moves little more than the joiner's share.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use cartwheel_campaign::fault::{Fault, Join, Leave, NodeNumber, Replace, Weight, ZoneNumber};
 use cartwheel_client::{Client, Directory, NodeId, Zone, members::Member};
 use cartwheel_environment::rng::Rng;
 
-use super::cluster::TestCluster;
+use crate::{cluster::TestCluster, running::poll};
 
 /// The fewest members.
 const MIN_MEMBERS: usize = 4;
@@ -110,16 +106,12 @@ fn random_commands(seed: u64, count: usize, zones: usize) -> Vec<Step> {
 /// Waits for the layout with these members. The asked node may be the last to have it, and a layout
 /// that forgets a node may follow.
 async fn layout_of(client: &Client, members: &BTreeMap<String, u32>) -> Arc<Directory> {
-    let deadline = Instant::now() + CHANGE_WITHIN;
-    loop {
-        let directory = client.refresh().await.expect("a layout");
+    let read = async || client.refresh().await.expect("a layout");
+    let has_members = |directory: &Arc<Directory>| {
         let named = directory.members.iter().map(|seat| (seat.name.to_string(), seat.weight));
-        if named.collect::<BTreeMap<_, _>>() == *members {
-            return directory;
-        }
-        assert!(Instant::now() < deadline, "no layout of {members:?}: {:?}", directory.members);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        named.collect::<BTreeMap<_, _>>() == *members
+    };
+    poll(CHANGE_WITHIN, &format!("a layout of {members:?}"), read, has_members).await
 }
 
 /// Carries out all commands on a live cluster, and checks every layout.

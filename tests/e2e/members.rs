@@ -15,11 +15,8 @@ use crate::{
     cluster::TestCluster,
     command::cartwheel,
     refusals::{Row, check, json},
-    running::Running,
+    running::{MAX_WAIT, Running, poll},
 };
-
-/// Timeout of whatever a test waits for.
-const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Runs a command that must succeed, and returns its output.
 fn done(node: &str, arguments: &[&str]) -> String {
@@ -43,15 +40,7 @@ async fn until(
     read: impl Fn() -> Value,
     is_expected: impl Fn(&Value) -> bool,
 ) -> Value {
-    let began = Instant::now();
-    loop {
-        let value = read();
-        if is_expected(&value) {
-            return value;
-        }
-        assert!(began.elapsed() < MAX_WAIT, "not within {MAX_WAIT:?}: {what}; {value}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    poll(MAX_WAIT, what, async || read(), is_expected).await
 }
 
 #[tokio::test]
@@ -116,19 +105,12 @@ async fn newcomer(cluster: &TestCluster, number: usize) {
     let node = cluster.nodes.addresses()[0].to_string();
     let name = format!("n{number}");
     let client = Client::connect([node]).await.expect("the first node answers");
-    let began = Instant::now();
-    loop {
-        let reports = client.survey(MAX_WAIT).await.expect("a node lists the others");
-        let knows = |report: &NodeReport| {
-            let members = report.members.as_ref();
-            members.is_ok_and(|members| members.rows.iter().any(|row| row.name == name))
-        };
-        if reports.iter().all(knows) {
-            return;
-        }
-        assert!(began.elapsed() < MAX_WAIT, "{name} is not known to all: {reports:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let survey = async || client.survey(MAX_WAIT).await.expect("a node lists the others");
+    let knows = |report: &NodeReport| {
+        let members = report.members.as_ref();
+        members.is_ok_and(|members| members.rows.iter().any(|row| row.name == name))
+    };
+    poll(MAX_WAIT, &format!("all know {name}"), survey, |reports| reports.iter().all(knows)).await;
 }
 
 /// The number of former members that the layout lists as draining.
@@ -189,16 +171,10 @@ async fn newcomers_join_and_replace_and_the_dead_are_removed_and_forgotten() {
 /// Adds to a cart in a new bucket. A node refuses that until it has the layout with the bucket.
 async fn first_addition(node: &str, bucket: &str) {
     let add = ["cart", "add", "ann", "milk", "--bucket", bucket, "--node", node];
-    let began = Instant::now();
-    loop {
-        let (code, said) = cartwheel(&add);
-        if code == 0 {
-            return;
-        }
-        assert!(code == 1 && said.contains("unknown bucket"), "{code}: {said}");
-        assert!(began.elapsed() < MAX_WAIT, "{bucket} stays unknown: {said}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let is_known = |(code, said): &(i32, String)| *code != 1 || !said.contains("unknown bucket");
+    let (code, said) =
+        poll(MAX_WAIT, "the bucket is known", async || cartwheel(&add), is_known).await;
+    assert_eq!(code, 0, "{said}");
 }
 
 #[tokio::test]

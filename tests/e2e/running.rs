@@ -1,5 +1,8 @@
 //! A child process whose output is read line by line, and which can be interrupted.
 
+#[path = "../../node/client/tests/polling/mod.rs"]
+mod polling;
+
 use std::{
     io::{BufRead, BufReader},
     path::Path,
@@ -10,17 +13,13 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
+pub(crate) use self::polling::{eventually, poll};
+
 /// Timeout for a line of output, and for the end.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
-
-/// Polls until `is_so` holds. Panics after [`MAX_WAIT`].
-pub(crate) fn eventually(what: &str, is_so: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < MAX_WAIT, "it never happened that {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
+/// Timeout of a polled condition.
+const TIMEOUT: Duration = MAX_WAIT;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// `cartwheel` while it runs. It ends with the test, and its nodes with it.
 pub(crate) struct Running {

@@ -1,10 +1,6 @@
 //! The shopper of `cartwheel dev` tells a lost addition from one that cannot be read at the moment.
 
-use std::{
-    path::Path,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{path::Path, process::Command};
 
 use cartwheel_campaign::cluster_api::Cluster;
 use cartwheel_client::Client;
@@ -13,22 +9,20 @@ use cartwheel_harness::{
     dev::{Shopper, Tally},
 };
 
-use crate::{cluster::TestCluster, running::MAX_WAIT};
+use crate::{
+    cluster::TestCluster,
+    running::{MAX_WAIT, poll},
+};
 
 const NODES: usize = 5;
 
 /// Runs the shopper until its totals meet a condition, and returns them.
 async fn shop_until(shopper: &Shopper, client: &Client, is_met: impl Fn(Tally) -> bool) -> Tally {
-    let began = Instant::now();
-    let waiting = async {
-        while !is_met(shopper.tally()) {
-            assert!(began.elapsed() < MAX_WAIT, "{:?}", shopper.tally());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
+    let tally = async || shopper.tally();
+    let waiting = poll(MAX_WAIT, "the totals are as expected", tally, |tally| is_met(*tally));
     tokio::select! {
         () = shopper.run(client) => unreachable!("the shopper never stops"),
-        () = waiting => shopper.tally(),
+        tally = waiting => tally,
     }
 }
 

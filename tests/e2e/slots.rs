@@ -1,6 +1,6 @@
 //! The harness tracks which node is in each of its slots, even after a store was rolled back.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cartwheel_campaign::{
     cluster_api::Cluster,
@@ -8,10 +8,11 @@ use cartwheel_campaign::{
 };
 use cartwheel_client::{ConnectOptions, Connection};
 
-use crate::cluster::TestCluster;
+use crate::{
+    cluster::TestCluster,
+    running::{MAX_WAIT, poll},
+};
 
-/// Timeout of whatever the test waits for.
-const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The slot whose store is put back.
 const N3: NodeNumber = NodeNumber(2);
 
@@ -33,26 +34,19 @@ async fn roll_back_unnoticed(cluster: &TestCluster) {
     begin(11, Partition { shape, connections, cut }.into()).await;
     nodes.end(10).await.expect("the copy is put back");
     let address = nodes.addresses()[N3.0].to_string();
-    let began = Instant::now();
-    while let Err(why) = Connection::open(&address, &ConnectOptions::default()).await {
-        assert!(began.elapsed() < MAX_WAIT, "{N3} does not serve: {why}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let open = async || Connection::open(&address, &ConnectOptions::default()).await.err();
+    poll(MAX_WAIT, &format!("{N3} serves"), open, Option::is_none).await;
     nodes.poll().await.expect("a poll");
     nodes.end(11).await.expect("the links are whole");
 }
 
 /// Polls a cluster until it is settled.
 async fn settle(cluster: &TestCluster) {
-    let began = Instant::now();
-    loop {
+    let waits = async || {
         cluster.nodes.poll().await.expect("a poll");
-        let waits = cluster.nodes.unsettled(Duration::from_secs(1), &mut |_| {}).await;
-        if waits.is_empty() {
-            return;
-        }
-        assert!(began.elapsed() < MAX_WAIT, "not settled within {MAX_WAIT:?}: {waits:?}");
-    }
+        cluster.nodes.unsettled(Duration::from_secs(1), &mut |_| {}).await
+    };
+    poll(MAX_WAIT, "the cluster is settled", waits, Vec::is_empty).await;
 }
 
 /// Seed 1008 of the campaigns of 2026-12-22 was *unknown*: the node was thought to have kept its

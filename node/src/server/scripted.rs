@@ -2,10 +2,13 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "../../client/tests/polling/mod.rs"]
+mod polling;
+
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, OnceLock},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use cartwheel_protocol::{
@@ -24,6 +27,7 @@ use cartwheel_rpc::{
 };
 use tokio::{net::TcpListener, sync::Notify};
 
+pub(crate) use self::polling::until;
 use super::{NodeService, Overloaded, Server};
 use crate::{
     load::memory::Memory,
@@ -34,6 +38,8 @@ use crate::{
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc0ffee);
 pub(crate) const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A node's reaction to one request.
 pub(crate) enum Act {
@@ -204,15 +210,5 @@ impl Cluster {
     pub(crate) async fn kill(&mut self, at: usize) {
         let server = self.servers[at].take().unwrap();
         server.shutdown(Duration::ZERO).await;
-    }
-}
-
-/// Waits until a condition holds, at most half a minute.
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within half a minute: {what}");
-        // This is only the polling interval; the test does not depend on its length.
-        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

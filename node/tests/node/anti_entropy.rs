@@ -1,7 +1,7 @@
 //! Anti-entropy between real nodes: an owner receives missed writes without read repair or hinted
 //! handoff, and repair stops once the replicas have converged.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use cartwheel_client::{ConnectOptions, Connection, members::Members};
 use cartwheel_node::{
@@ -10,7 +10,7 @@ use cartwheel_node::{
 };
 use cartwheel_protocol::request::Request;
 
-use crate::cluster::{Cluster, TIMEOUT, get_local, page, put};
+use crate::cluster::{Cluster, TIMEOUT, get_local, page, polling::poll, put};
 
 const NODES: usize = 3;
 const KEYS: usize = 40;
@@ -29,15 +29,7 @@ async fn reports(cluster: &Cluster) -> Vec<Members> {
 
 /// Waits until every node's report satisfies the predicate, and returns the reports.
 async fn wait_for(cluster: &Cluster, what: &str, is_so: impl Fn(&Members) -> bool) -> Vec<Members> {
-    let began = Instant::now();
-    loop {
-        let all = reports(cluster).await;
-        if all.iter().all(&is_so) {
-            return all;
-        }
-        assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}; {all:?}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    poll(TIMEOUT, what, async || reports(cluster).await, |all| all.iter().all(&is_so)).await
 }
 
 /// Whether every tree is complete and known to be equal to each partner's.

@@ -2,6 +2,7 @@
 
 use std::{
     assert_matches,
+    fmt::Debug,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -20,7 +21,7 @@ use cartwheel_protocol::{
     id::Zone,
 };
 
-use crate::cluster::{self, Cluster, TIMEOUT, put, reserve};
+use crate::cluster::{self, Cluster, TIMEOUT, polling::poll, put, reserve};
 
 const CARTS: usize = 40;
 
@@ -86,15 +87,8 @@ impl Writers {
 }
 
 /// Polls until there is a result, within a deadline.
-pub(crate) async fn within<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(began.elapsed() < 2 * TIMEOUT, "not within {:?}: {what}", 2 * TIMEOUT);
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+pub(crate) async fn within<T: Debug>(what: &str, look: impl AsyncFn() -> Option<T>) -> T {
+    poll(2 * TIMEOUT, what, look, Option::is_some).await.expect("a result")
 }
 
 pub(crate) async fn client(cluster: &Cluster, nodes: &[usize]) -> Client {

@@ -25,7 +25,7 @@ use cartwheel_node::{
 use cartwheel_protocol::request::{Refusal, Request, Response};
 
 use crate::{
-    cluster::{Client, Cluster, TIMEOUT, get, get_local, put},
+    cluster::{Client, Cluster, TIMEOUT, get, get_local, polling::until, put},
     flips::{Random, copy, flip},
 };
 
@@ -164,12 +164,9 @@ impl World {
 
     /// Reads every key strictly, and returns the numbers of the corrupt ones.
     async fn corrupt_keys(&self, what: &str, failed: &AtomicBool) -> Vec<usize> {
-        let began = Instant::now();
         let both = |number: usize| self.cluster.node(number).status().connected.len() == 1;
-        while !(failed.load(Ordering::Relaxed) || both(EMPTY) && both(FLIPPED)) {
-            assert!(began.elapsed() < TIMEOUT, "{what}: they do not connect");
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        let is_settled = || failed.load(Ordering::Relaxed) || both(EMPTY) && both(FLIPPED);
+        until(&format!("{what}: they connect"), is_settled).await;
         let clients = [self.cluster.client(EMPTY).await, self.cluster.client(FLIPPED).await];
         let reads = (0..KEYS).map(|number| {
             let client = clients[number % 2].clone();

@@ -10,7 +10,7 @@ use cartwheel_protocol::{
     request::{Operation, Refusal, Request, Response},
 };
 
-use crate::cluster::{Client, Cluster, TIMEOUT, add, cancel, get, get_local, put};
+use crate::cluster::{Client, Cluster, TIMEOUT, add, cancel, get, get_local, polling::poll, put};
 
 const KEYS: usize = 40;
 
@@ -29,15 +29,8 @@ async fn delete(client: &Client, name: &str) {
 
 /// Waits until the node's reap has ended.
 async fn ended(client: &Client) -> ReapSeen {
-    let began = Instant::now();
-    loop {
-        let seen = client.reaping().await;
-        if seen.permille.is_none() {
-            return seen;
-        }
-        assert!(began.elapsed() < TIMEOUT, "reaping is not over within {TIMEOUT:?}: {seen:?}");
-        tokio::task::yield_now().await;
-    }
+    let read = async || client.reaping().await;
+    poll(TIMEOUT, "reaping is over", read, |seen| seen.permille.is_none()).await
 }
 
 async fn reaps(client: &Client, up_to: Option<AddId>) -> ReapSeen {

@@ -1,12 +1,15 @@
 //! Scripted nodes: each answers clients' requests by a list that the test gives, over real sockets.
 
+#[path = "../polling/mod.rs"]
+mod polling;
+
 use std::{
     collections::VecDeque,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use cartwheel_client::{
@@ -44,8 +47,12 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
+pub(crate) use self::polling::until;
+
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc0ffee);
 pub(crate) const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A node's reaction to one request.
 pub(crate) enum Act {
@@ -320,15 +327,5 @@ impl Cluster {
         let welcome = welcome(cluster, id);
         self.serving[at] = tokio::spawn(serve(listener, welcome, node.clone()));
         node
-    }
-}
-
-/// Waits until a condition holds, at most half a minute.
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within half a minute: {what}");
-        // Between two checks of the condition, which alone decides.
-        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
