@@ -17,7 +17,7 @@ pub(crate) fn thousands(number: u64) -> String {
 
 /// Formats a number and a noun with a regular plural: `1 read`, `8,206 reads`.
 pub(crate) fn counted(number: u64, noun: &str) -> String {
-    format!("{} {noun}{}", thousands(number), if number == 1 { "" } else { "s" })
+    cartwheel_args::counted(thousands(number), noun)
 }
 
 /// Lists names in a sentence: `n1, n2 and n3`.
@@ -58,17 +58,7 @@ pub(crate) fn relative(path: &Path) -> PathBuf {
 
 /// Breaks a text into lines of at most `width` characters. A longer word gets its own line.
 pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < width => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
+    cartwheel_args::wrap(text.split_whitespace(), width, "")
 }
 
 /// Masks `user:password` in each `scheme://user:password@host`. Every kind of report passes its

@@ -32,17 +32,8 @@ pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
 
 /// Joins words with spaces into lines that begin with `indent` and fit in [`WIDTH`] columns.
 pub(crate) fn wrap(words: impl IntoIterator<Item = impl AsRef<str>>, indent: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in words {
-        let word = word.as_ref();
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= WIDTH => {
-                line.extend([" ", word]);
-            }
-            Some(_) | None => lines.push(format!("{indent}{word}")),
-        }
-    }
-    lines.join("\n")
+    let lines = cartwheel_args::wrap(words, WIDTH.saturating_sub(indent.chars().count()), "");
+    lines.iter().map(|line| format!("{indent}{line}")).collect::<Vec<_>>().join("\n")
 }
 
 /// Describes a crash that `keep` unsynced writes survive.

@@ -60,16 +60,8 @@ fn check_page(name: &str, title: &str, body: &str) {
 
 /// Wraps the words of `text` after `prefix`, and indents further lines by `indent` columns.
 fn wrap(prefix: &str, indent: usize, text: &str) -> String {
-    let mut wrapped = String::new();
-    let mut line = prefix.to_owned();
-    for word in text.split_whitespace() {
-        if line.chars().count() + 1 + word.chars().count() > COLUMNS {
-            wrapped += &format!("{line}\n");
-            line = " ".repeat(indent - 1);
-        }
-        line += &format!(" {word}");
-    }
-    format!("{wrapped}{line}\n")
+    let words = [prefix].into_iter().chain(text.split_whitespace());
+    cartwheel_args::wrap(words, COLUMNS, &" ".repeat(indent)).join("\n") + "\n"
 }
 
 /// A flag or positional argument in a help text.

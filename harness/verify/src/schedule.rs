@@ -23,12 +23,12 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_args::counted;
 use cartwheel_scenarios::{Fork, STORE_EVERY, Scenario};
 
 use crate::{
     job::{Catalogue, Job, PresetText},
     subjects::{DRIVER, SIMULATOR},
-    verdict::counted,
 };
 
 /// The steps of the first random paths through a preset.

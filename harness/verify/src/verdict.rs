@@ -98,12 +98,6 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Returns a count with a regular noun, such as "1 preset" or "2 presets".
-pub(crate) fn counted<N: fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    let plural = if count == N::from(1) { "" } else { "s" };
-    format!("{count} {noun}{plural}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,9 +2,9 @@
 //!
 //! Durations and sizes always carry a unit (`500ms`, `90s`, `512MiB`), and a mistyped name gets a
 //! suggestion. The node, the campaign driver and the command all parse user input, and have no
-//! other crate in common.
+//! other crate in common. The programs that reply to it also share [`counted`] and [`wrap`].
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 const DURATION_UNITS: [(&str, u128); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
@@ -102,6 +102,30 @@ pub fn unknown_name(kind: &str, name: &str, known: &[&str]) -> String {
         Some(similar) => format!("unknown {kind} '{name}'; did you mean '{similar}'?"),
         None => format!("unknown {kind} '{name}'; expected one of {}", known.join(", ")),
     }
+}
+
+/// Formats a count and a noun with a regular plural: `1 preset`, `2 presets`.
+pub fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    let plural = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
+/// Joins words with spaces into lines of at most `width` characters. A longer word gets its own
+/// line. All lines but the first begin with `indent`.
+pub fn wrap(words: impl IntoIterator<Item: AsRef<str>>, width: usize, indent: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in words {
+        let word = word.as_ref();
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + 1 + word.chars().count() <= width => {
+                line.extend([" ", word]);
+            }
+            Some(_) => lines.push(format!("{indent}{word}")),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines
 }
 
 fn bounded<T: Clone + PartialOrd>(

@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use cartwheel_args::counted;
 use cartwheel_client::members::{ChangePreview, Disposition, LoadChange, Members};
 use cartwheel_protocol::{
     bucket::{Bucket, Kind, RestoreId, Spread},
@@ -36,7 +37,7 @@ impl Loss {
             && w < bucket.w
         {
             let before = bucket.w;
-            let copies = counted(w.into(), &bucket.spread.to_string());
+            let copies = counted(w, &bucket.spread.to_string());
             let what =
                 format!("W falls from {before} to {w}, so a write can be lost with {copies}");
             (what, ACCEPT_LOSS)
@@ -88,17 +89,17 @@ impl Loss {
             };
             let remaining = replicas(|load| load.after);
             if shrinks && remaining < replicas(|load| load.before) {
-                let remaining = counted(remaining.into(), "replica");
+                let remaining = counted(remaining, "replica");
                 add(format!("each key will have only {remaining}"), FORCE);
             }
             if let Some(zones) = size.zones_short.iter().map(|(_, zones)| *zones).min()
                 && (shrinks || rezones)
             {
-                let zones = counted(zones.into(), "zone");
+                let zones = counted(zones, "zone");
                 add(format!("the replicas of a key will span only {zones}"), ACCEPT_LOSS);
             }
             if skips_handoff && size.below_quorum > 0 {
-                let partitions = counted(size.below_quorum.into(), "partition");
+                let partitions = counted(size.below_quorum, "partition");
                 let what =
                     format!("in {partitions}, writes that only dead nodes have will be lost");
                 add(what, ACCEPT_LOSS);
@@ -137,10 +138,6 @@ fn in_words(period: Duration) -> String {
         None if seconds >= 86_400 => format!("over {}", counted(seconds / 86_400, "day")),
         None => counted(seconds, "second"),
     }
-}
-
-fn counted(number: u64, noun: &str) -> String {
-    if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
 #[cfg(test)]
