@@ -4,7 +4,7 @@ use std::{fs::File, io::Read as _, ops::RangeInclusive, path::Path};
 
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_args::format_size;
-use cartwheel_campaign::fault::NodeNumber;
+use cartwheel_campaign::{fault::NodeNumber, schedule::check_version};
 use cartwheel_protocol::{Config, MAX_TREE_DEPTH, bucket::Bucket, id::ClusterId, key::Partitions};
 use cartwheel_simulator::{Cluster as Simulation, panics};
 use serde::Deserialize;
@@ -47,14 +47,8 @@ impl Scenario {
 
     fn parse(text: &str) -> anyhow::Result<Self> {
         // The version explains an unknown field or fault, even if it comes after them.
-        match serde_json::from_str::<Header>(text)?.version {
-            None | Some(Self::VERSION) => {}
-            Some(0) => bail!("the versions of a scenario begin at 1"),
-            Some(version) => bail!(
-                "the scenario has version {version} and needs a newer Cartwheel; this one reads \
-                 version {}",
-                Self::VERSION
-            ),
+        if let Some(version) = serde_json::from_str::<Header>(text)?.version {
+            check_version("scenario", version, Self::VERSION).map_err(anyhow::Error::msg)?;
         }
         let scenario: Self = serde_json::from_str(text)?;
         check_numbers("", &serde_json::to_value(&scenario)?)?;

@@ -18,20 +18,28 @@ impl TryFrom<u64> for Version {
     type Error = String;
 
     fn try_from(version: u64) -> Result<Self, String> {
-        match version {
-            VERSION => Ok(Self),
-            0 => Err("the versions of a schedule begin at 1".to_owned()),
-            _ => Err(format!(
-                "the schedule has version {version} and needs a newer Cartwheel; this one reads \
-                 version {VERSION}"
-            )),
-        }
+        check_version("schedule", version, VERSION).map(|()| Self)
     }
 }
 
 impl From<Version> for u64 {
     fn from(_: Version) -> Self {
         VERSION
+    }
+}
+
+/// Checks the version of a `kind` of file, of which this build reads the versions up to `newest`.
+///
+/// # Errors
+/// The version is 0, or newer.
+pub fn check_version(kind: &str, version: u64, newest: u64) -> Result<(), String> {
+    match version {
+        0 => Err(format!("the versions of a {kind} begin at 1")),
+        _ if version <= newest => Ok(()),
+        _ => Err(format!(
+            "the {kind} has version {version} and needs a newer Cartwheel; this one reads version \
+             {newest}"
+        )),
     }
 }
 

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{Fault, Nemesis, NodeNumber, Wait};
-pub use file::Version;
+pub use file::{Version, check_version};
 
 /// The minimum cluster size that a schedule leaves: the default replication factor.
 pub const MIN_MEMBERS: usize = 3;
