@@ -24,7 +24,7 @@ fn full_list(time_ms: u64) -> Vec<AddId> {
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_item_stays_removed_and_wrong_clocks_block_no_addition() -> Result<(), Error> {
     let cluster = TestCluster::start(3).await;
-    let client = Client::connect([cluster.nodes.addresses()[0].to_string()]).await?;
+    let client = cluster.client().await;
     eventually("the nodes agree on the time", || {
         let asking = client.cluster_time(options().timeout);
         tokio::task::block_in_place(|| futures::executor::block_on(asking)).is_some()

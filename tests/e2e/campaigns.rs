@@ -5,7 +5,10 @@ use std::{fs, path::Path};
 use assert_cmd::Command;
 use serde_json::Value;
 
-use crate::{command::cartwheel, running::Running};
+use crate::{
+    command::{cartwheel, finish},
+    running::Running,
+};
 
 /// Flags for a campaign that must be valid. At this rate several campaigns of a debug build fit on
 /// two processors, and have time to converge.
@@ -15,18 +18,12 @@ pub(crate) const RELAXED_TIMEOUTS: [&str; 4] = ["--rate", "100", "--quiet-within
 pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
     let command = command.arg("campaign").args(arguments).arg("--store").arg(store);
-    let output = command.timeout(std::time::Duration::from_secs(600)).output().expect("it runs");
-    let said = format!(
-        "{}{}",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr)
-    );
+    let (code, said) = finish(command, std::time::Duration::from_secs(600));
     let results = fs::read(store.join("latest/results.json")).unwrap_or_else(|error| {
         panic!("no results ({error}); it said:\n{said}");
     });
     let results = serde_json::from_slice(&results).expect("results are JSON");
-    let code = output.status.code();
-    (code.unwrap_or_else(|| panic!("{}; it said:\n{said}", output.status)), results, said)
+    (code, results, said)
 }
 
 #[test]

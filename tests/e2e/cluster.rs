@@ -10,6 +10,7 @@ use cartwheel_campaign::{
     fault::{Kill, NodeNumber},
 };
 use cartwheel_checker::cart::Item;
+use cartwheel_client::Client;
 use cartwheel_harness::{
     cluster::process::{ClusterSpec, NetworkKind, ProcessCluster},
     dev::example_buckets,
@@ -96,6 +97,11 @@ impl TestCluster {
         let nodes = ProcessCluster::start(&spec).await;
         let nodes = nodes.expect("the cluster starts");
         Self { nodes, dir }
+    }
+
+    /// Connects a client through the first node.
+    pub(crate) async fn client(&self) -> Client {
+        Client::connect([self.nodes.addresses()[0].to_string()]).await.expect("the node answers")
     }
 
     /// The directory of a node's store.

@@ -1,6 +1,6 @@
 //! Arguments of the command: what it says to bad ones, and its exit codes.
 
-use std::net::TcpListener;
+use std::{net::TcpListener, time::Duration};
 
 use assert_cmd::Command;
 
@@ -17,15 +17,19 @@ pub(crate) fn cartwheel(arguments: &[&str]) -> (i32, String) {
         command.arg("--store").arg(store.path());
     }
 
-    let output = command.timeout(std::time::Duration::from_secs(120)).output();
-    let output = output.expect("it runs");
+    finish(&mut command, Duration::from_secs(120))
+}
+
+/// Runs a command to its end. Returns its exit code and its output.
+pub(crate) fn finish(command: &mut Command, timeout: Duration) -> (i32, String) {
+    let output = command.timeout(timeout).output().expect("it runs");
     let said = format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr)
     );
     let code = output.status.code();
-    let code = code.unwrap_or_else(|| panic!("{arguments:?}: {}; it said:\n{said}", output.status));
+    let code = code.unwrap_or_else(|| panic!("{command:?}: {}; it said:\n{said}", output.status));
     (code, said)
 }
 

@@ -31,7 +31,7 @@ async fn abandoned_carts_expire_unless_a_member_is_down() {
     const DAY: Duration = Duration::from_secs(86_400);
     let cluster = TestCluster::start(3).await;
     let node = cluster.nodes.addresses()[0].to_string();
-    let client = Client::connect([&node]).await.expect("the cluster runs");
+    let client = cluster.client().await;
     for (cart, days) in [("abandoned", 31), ("revived", 31), ("revived", 29)] {
         add_aged(&client, cart, days * DAY).await.expect("nothing expires yet");
     }
@@ -68,8 +68,7 @@ async fn abandoned_carts_expire_unless_a_member_is_down() {
 #[ignore = "slow: waits for a scheduled run"]
 async fn cluster_of_one_expires_on_schedule() {
     let cluster = TestCluster::start(1).await;
-    let client = Client::connect([cluster.nodes.addresses()[0].to_string()]).await;
-    let client = client.expect("the cluster runs");
+    let client = cluster.client().await;
     cluster.run("bucket create alone --kind cart -n 1 --accept-loss");
     let addition = Addition::new(new_add_id_at(1), "milk", 1);
     let cart = client.cart_with("abandoned", Options::bucket("alone"));

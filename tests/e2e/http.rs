@@ -317,8 +317,7 @@ async fn two_tabs_that_set_a_quantity_agree_and_bad_tokens_and_ids_block_nothing
     assert_eq!(add_sku(1_466).1, "truncated");
 
     // An addition under an invalid id stays removable.
-    let client =
-        Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("a client");
+    let client = cluster.client().await;
     let invalid = AddId(u128::MAX);
     store_verbatim(&client, "bo", &[Addition::new(invalid, "tea", 1)]).await;
     let clear = json!({ "remove": [add_id_text(invalid), milk.body["add_id"]] }).to_string();
@@ -341,8 +340,7 @@ async fn store_verbatim(client: &Client, cart: &str, additions: &[Addition]) {
 async fn attributes_are_compared_by_value_however_they_were_stored() {
     let cluster = TestCluster::start_with_http().await;
     let node = http(&cluster, 0);
-    let client =
-        Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("a client");
+    let client = cluster.client().await;
     let shirt = |attributes: &str| Addition {
         attributes: Some(attributes.into()),
         ..Addition::new(new_add_id(), "shirt", 1)

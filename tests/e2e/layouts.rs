@@ -117,8 +117,7 @@ async fn layout_of(client: &Client, members: &BTreeMap<String, u32>) -> Arc<Dire
 /// Carries out all commands on a live cluster, and checks every layout.
 async fn live_through(zones: usize, commands: &[Step], targets: &Targets) {
     let cluster = TestCluster::start_in_zones(4, zones).await;
-    let client = Client::connect([cluster.nodes.addresses()[0].to_string()]).await;
-    let client = client.expect("the first node answers");
+    let client = cluster.client().await;
     let mut before = client.refresh().await.expect("a layout");
     for (number, Step { fault, members }) in commands.iter().enumerate() {
         let carried = cluster.nodes.carry_through(number, fault.clone(), CHANGE_WITHIN).await;

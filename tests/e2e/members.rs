@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use cartwheel_campaign::fault::{NodeNumber, ZoneNumber};
 use cartwheel_client::{
-    Client, NodeId, NodeReport,
+    NodeId, NodeReport,
     members::{Command, NewChange},
 };
 use cartwheel_protocol::bucket::{Bucket, BucketName, Kind};
@@ -102,9 +102,8 @@ async fn newcomer(cluster: &TestCluster, number: usize) {
     let place = NodeNumber(number - 1);
     let zone = ZoneNumber(0);
     cluster.nodes.start_fresh(place, zone, false).await.expect("it starts");
-    let node = cluster.nodes.addresses()[0].to_string();
     let name = format!("n{number}");
-    let client = Client::connect([node]).await.expect("the first node answers");
+    let client = cluster.client().await;
     let survey = async || client.survey(MAX_WAIT).await.expect("a node lists the others");
     let knows = |report: &NodeReport| {
         let members = report.members.as_ref();
@@ -238,7 +237,7 @@ async fn parallel_leaves_never_go_below_n_unnoticed() {
 async fn command_withdraws_its_change_if_that_is_refused_after_it_was_staged() {
     let cluster = TestCluster::start(4).await;
     let node = cluster.nodes.addresses()[0].to_string();
-    let client = Client::connect([&node]).await.expect("a response");
+    let client = cluster.client().await;
     let members = client.members(MAX_WAIT).await.expect("a response");
     let id = |name| NodeId(members.node(name).expect("a member").node);
     let stage = async |id, command| {

@@ -33,10 +33,6 @@ fn back_up(cluster: &TestCluster, dir: &Path, name: &str) -> String {
     path
 }
 
-async fn connect(cluster: &TestCluster) -> Client {
-    Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("the node answers")
-}
-
 /// Restores both built-in buckets, but stops after the last write.
 async fn interrupt_restore(client: &Client, backup: &str, mode: Mode) {
     let dir = BackupDir::open(Path::new(backup)).expect("a backup");
@@ -67,7 +63,7 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
     fs::write(&part, bytes).expect("it is writable");
 
     let new = TestCluster::start(3).await;
-    let client = connect(&new).await;
+    let client = new.client().await;
     let layout = client.refresh().await.expect("a layout").layout().number();
     assert_refused(&new, &format!("restore {corrupt}"), "corrupt at byte");
     assert_eq!(client.refresh().await.expect("a layout").layout().number(), layout);
@@ -104,7 +100,7 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
-    let client = connect(&new).await;
+    let client = new.client().await;
     new.run("cart add ann tea --strict");
     new.run("put colour green --strict");
     assert_refused(&new, &format!("restore {monday}"), "with --merge");
@@ -130,7 +126,7 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
 async fn a_merge_that_stops_while_it_opens_its_buckets_is_finished_by_a_repeat_or_an_abort() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    let client = connect(&cluster).await;
+    let client = cluster.client().await;
     cluster.run("cart add ann milk --strict");
     cluster.run("put colour red --strict");
     let monday = back_up(&cluster, dir.path(), "monday");
@@ -159,7 +155,7 @@ async fn a_merge_that_stops_while_it_opens_its_buckets_is_finished_by_a_repeat_o
 async fn a_restore_that_gives_up_does_not_open_what_another_has_written() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    let client = connect(&cluster).await;
+    let client = cluster.client().await;
     cluster.run("cart add ann milk --strict");
     cluster.run("put colour red --strict");
     let monday = back_up(&cluster, dir.path(), "monday");
@@ -197,7 +193,7 @@ async fn a_refused_restore_leaves_its_new_buckets_closed_for_a_merge() {
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
-    let client = connect(&new).await;
+    let client = new.client().await;
     let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
     let names = ["carts", "payments"].map(|name| (name.to_owned(), name.to_owned())).into();
     let plan = Restore::plan(&client, &backup, &names, Mode::Fill, MAX_WAIT).await;
@@ -225,7 +221,7 @@ async fn a_merge_after_an_abort_restores_every_addition_once() {
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
-    let client = connect(&new).await;
+    let client = new.client().await;
     interrupt_restore(&client, &tuesday, Mode::Fill).await;
     new.run("restore --abort");
     new.run("cart add ann tea --strict");
@@ -248,19 +244,19 @@ async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
     let dir = tempfile::tempdir().expect("a directory");
     let options = |bucket: &str| Options::bucket(bucket).with_timeout(MAX_WAIT);
     let old = TestCluster::start(3).await;
-    let locks = connect(&old).await.atomic(options("orders"));
+    let locks = old.client().await.atomic(options("orders"));
     locks.compare_and_swap(b"lock", None, Some(b"ann")).await.expect("it is free");
     let monday = back_up(&old, dir.path(), "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
-    let locks = connect(&new).await.atomic(options("orders"));
+    let locks = new.client().await.atomic(options("orders"));
     locks.compare_and_swap(b"lock", None, None).await.expect("a deletion leaves a record");
     let said = assert_refused(&new, &format!("restore {monday} --merge"), "in an atomic");
     assert!(said.contains("--as NAME"), "{said}");
     assert_eq!(locks.get(b"lock").await.expect("the bucket is open").value, None);
     new.run(&format!("restore {monday} --bucket orders --as saved"));
-    let saved = connect(&new).await.atomic(options("saved"));
+    let saved = new.client().await.atomic(options("saved"));
     assert_eq!(saved.get(b"lock").await.expect("it is read").value, Some(b"ann".to_vec()));
 
     new.run("bucket delete orders --with-all-keys");
@@ -283,7 +279,7 @@ async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
     };
     let old = TestCluster::start(3).await;
     let creations = names.iter().enumerate().map(create).collect();
-    let staged = connect(&old).await.stage(creations, false, MAX_WAIT).await;
+    let staged = old.client().await.stage(creations, false, MAX_WAIT).await;
     staged.expect("the node answers").expect("the names are free");
     old.run("wait");
     old.run("put 17 paid --bucket b000 --if-absent");
@@ -293,7 +289,7 @@ async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
-    let client = connect(&new).await;
+    let client = new.client().await;
     let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
     let buckets = names.iter().map(|name| (name.clone(), name.clone())).collect();
     let plan = async || Restore::plan(&client, &backup, &buckets, Mode::Merge, MAX_WAIT).await;
@@ -389,7 +385,7 @@ async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
         let command = format!("restore {backup} --bucket carts --as copy --node {node}");
         let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
         assert!(code != 0 && said.contains("nothing was changed"), "{code}: {said}");
-        let client = connect(&cluster).await;
+        let client = cluster.client().await;
         assert!(client.members(MAX_WAIT).await.expect("the node answers").staged.is_empty());
         assert!(client.refresh().await.expect("a layout").bucket("copy").is_none());
     }
@@ -400,7 +396,7 @@ async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
 async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    let client = connect(&cluster).await;
+    let client = cluster.client().await;
     cluster.run("cart add ann milk");
     let backup = back_up(&cluster, dir.path(), "before");
     let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
@@ -461,7 +457,7 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
 async fn a_restore_notices_layout_changes_that_overlap_it() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    let (client, observer) = (connect(&cluster).await, connect(&cluster).await);
+    let (client, observer) = (cluster.client().await, cluster.client().await);
     cluster.run("cart add ann milk");
     let backup = back_up(&cluster, dir.path(), "monday");
     let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
@@ -514,7 +510,7 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
 async fn additions_below_the_reap_floor_are_restored_into_the_live_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    let client = connect(&cluster).await;
+    let client = cluster.client().await;
     cluster.run("cart add ann milk --strict");
     let backup = back_up(&cluster, dir.path(), "monday");
 
@@ -545,7 +541,7 @@ async fn backups_during_an_unfinished_restore_do_not_report_success() {
 
     let new = TestCluster::start(3).await;
     let node = new.nodes.addresses()[0].to_string();
-    interrupt_restore(&connect(&new).await, &monday, Mode::Fill).await;
+    interrupt_restore(&new.client().await, &monday, Mode::Fill).await;
     // The backup has no carts, so their bucket stays in use.
     new.run("cart add ann milk --strict");
     let assert_at_risk = |(code, said): (i32, String)| {

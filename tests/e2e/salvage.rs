@@ -10,7 +10,7 @@ use std::{
 };
 
 use cartwheel_campaign::cluster_api::Cluster;
-use cartwheel_client::{Client, Options};
+use cartwheel_client::Options;
 
 use crate::{cluster::TestCluster, command::cartwheel, running::MAX_WAIT};
 
@@ -35,8 +35,7 @@ fn corrupt(store: &Path, value: &str) {
 async fn corrupt_absent_and_left_out_stores_count_against_w() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    let node = cluster.nodes.addresses()[0].to_string();
-    let client = Client::connect([node.as_str()]).await.expect("it answers");
+    let client = cluster.client().await;
     let on_all = Options::default().with_quorums(None, Some(3)).with_timeout(MAX_WAIT);
     for number in 0..KEYS {
         let key = format!("k{number}");

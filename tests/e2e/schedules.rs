@@ -39,6 +39,15 @@ impl<'a> GivenSchedule<'a> {
         fs::write(&path, schedule.to_string()).expect("a file");
         path.to_str().expect("a path in UTF-8").to_owned()
     }
+
+    /// Runs the schedule in a campaign that must be valid. Returns its results and its output.
+    fn assert_valid(&self, store: &Path, flags: &[&str]) -> (Value, String) {
+        let schedule = self.write(store);
+        let arguments = [&["--schedule", &schedule], flags, &RELAXED_TIMEOUTS].concat();
+        let (code, results, said) = campaign(store, &arguments);
+        assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+        (results, said)
+    }
 }
 
 #[test]
@@ -54,12 +63,8 @@ fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
         (12_000, 2_000, json!({ "kind": "replace", "old": "n4", "new": "n7" })),
         (13_000, 5_000, json!({ "kind": "rolling-restart", "nodes": ["n5", "n3"] })),
     ];
-    let schedule =
-        GivenSchedule { quiet_at_ms: &[11_000], ..GivenSchedule::new(&faults) }.write(store.path());
-    let arguments = ["--schedule", &schedule];
-    let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
-    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let schedule = GivenSchedule { quiet_at_ms: &[11_000], ..GivenSchedule::new(&faults) };
+    let (results, said) = schedule.assert_valid(store.path(), &[]);
     assert_eq!(results["quiet-points"], 1, "{said}");
     let faults = &results["faults"];
     for (name, count) in [
@@ -85,11 +90,7 @@ fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
     let faults = [(2_000, 3_000, destroy), (15_000, 2_000, kill)];
     let plan =
         GivenSchedule { nodes: 6, zones: 3, quiet_at_ms: &[14_000], ..GivenSchedule::new(&faults) };
-    let schedule = plan.write(store.path());
-    let arguments = ["--schedule", &schedule];
-    let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
-    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let (results, said) = plan.assert_valid(store.path(), &[]);
     let faults = &results["faults"];
     assert_eq!((&faults["zone-destroy"], &faults["zone"]), (&json!(1), &json!(1)), "{said}");
     assert_eq!(faults["replaces-completed"], 2, "{said}");
@@ -152,12 +153,8 @@ fn corrupt_files_lose_nothing() {
     ];
     let plan =
         GivenSchedule { time_limit_s: 12, quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) };
-    let schedule = plan.write(store.path());
     // A node can survive corruption in sled's files. In fjall's it costs the store, like a wipe.
-    let arguments = ["--schedule", &schedule, "--node-option", "engine=sled"];
-    let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
-    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let (results, said) = plan.assert_valid(store.path(), &["--node-option", "engine=sled"]);
     assert_eq!(results["quiet-points"], 1, "{said}");
     let faults = &results["faults"];
     assert_eq!((&faults["corrupt"], &faults["kill"]), (&json!(2), &json!(1)), "{said}");
@@ -183,15 +180,11 @@ fn reap_rounds_among_other_faults_lose_nothing() {
     let kill = json!({ "kind": "kill", "node": "n2" });
     let faults = [(1_000, 700, kill), (4_500, 24_500, reap)];
     let schedule = GivenSchedule { time_limit_s: 30, ..GivenSchedule::new(&faults) };
-    let schedule = schedule.write(store.path());
-    let arguments = ["--schedule", &schedule];
     // On a busy machine rounds would yield to requests until the campaign is over, and slow nodes
     // would be suspected.
     let patient = ["--node-option", "background-min-speed=100%"];
     let patient = [&patient[..], &["--node-option", "fallback-after=1s"]].concat();
-    let arguments = [&arguments[..], &RELAXED_TIMEOUTS, &patient].concat();
-    let (code, results, said) = campaign(store.path(), &arguments);
-    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let (results, said) = schedule.assert_valid(store.path(), &patient);
     let faults = &results["faults"];
     assert_eq!((&faults["reap"], &faults["kill"]), (&json!(1), &json!(1)), "{said}");
     assert!(faults["reap-rounds-completed"].as_u64() > Some(0), "{said}");
@@ -207,12 +200,8 @@ fn readdressing_around_a_replacement_and_a_leave_is_valid() {
         (7_000, 2_000, json!({ "kind": "leave", "node": "n3" })),
         (7_001, 1_000, json!({ "kind": "readdress", "nodes": ["n2", "n4", "n5", "n6"] })),
     ];
-    let schedule =
-        GivenSchedule { quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) }.write(store.path());
-    let arguments = ["--schedule", &schedule];
-    let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
-    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let schedule = GivenSchedule { quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) };
+    let (results, said) = schedule.assert_valid(store.path(), &[]);
     for name in ["replaces-completed", "leaves-completed"] {
         assert_eq!(results["faults"][name], 1, "{name}: {said}");
     }
@@ -226,11 +215,8 @@ fn an_impostor_and_wrong_clocks_cost_nothing() {
     let clock = json!({ "kind": "clock", "node": "n3", "node_s": 3 * DAY_S,
         "clients_s": -2 * DAY_S, "operator_s": 9 * DAY_S });
     let faults = [(500, 3_000, json!({ "kind": "impostor", "node": "n2" })), (4_000, 4_000, clock)];
-    let schedule = GivenSchedule::new(&faults).write(store.path());
-    let arguments = ["--schedule", &schedule];
-    let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
-    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let schedule = GivenSchedule::new(&faults);
+    let (results, said) = schedule.assert_valid(store.path(), &[]);
     let faults = &results["faults"];
     assert_eq!((&faults["impostor"], &faults["clock"]), (&json!(1), &json!(1)), "{said}");
 }
@@ -244,11 +230,7 @@ fn a_node_may_be_down_while_a_copy_of_its_store_waits() {
         (3_000, 3_000, json!({ "kind": "kill", "node": "n2" })),
     ];
     let schedule = GivenSchedule { time_limit_s: 12, ..GivenSchedule::new(&faults) };
-    let schedule = schedule.write(store.path());
-    let arguments = ["--schedule", &schedule];
-    let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
-    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let (results, said) = schedule.assert_valid(store.path(), &[]);
     let faults = &results["faults"];
     assert_eq!((&faults["clone"], &faults["kill"]), (&json!(1), &json!(1)), "{said}");
 }

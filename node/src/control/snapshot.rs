@@ -242,6 +242,12 @@ mod tests {
         Member { id: NodeId(id), name, address, zone: Zone("z1".into()), weight: 1 }
     }
 
+    fn view_of(members: u64) -> View {
+        let partitions = Partitions::new(8).expect("a power of two");
+        let layout = Layout::form((1..=members).map(member), partitions, Bucket::built_in());
+        View::new(Arc::new(layout.expect("a layout")))
+    }
+
     #[test]
     fn only_a_cluster_below_its_quorums_awaits_a_joining_member() {
         for (members, expected) in [(1, true), (2, false)] {
@@ -258,9 +264,7 @@ mod tests {
 
     #[test]
     fn node_is_behind_a_later_decree_but_not_a_view_bump() {
-        let partitions = Partitions::new(8).expect("a power of two");
-        let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
-        let view = View::new(Arc::new(layout.expect("a layout")));
+        let view = view_of(3);
         let next = view.layout().step(&[Command::Join(member(4))], false).expect("it fits");
         let joint = view.joint(1, Arc::new(next), Change::default(), Reaped::default());
         let mut row = Row::new(NodeId(2), "n".into(), "127.0.0.1:1".into());
@@ -273,9 +277,7 @@ mod tests {
 
     #[test]
     fn member_whose_leave_was_withdrawn_is_up() {
-        let partitions = Partitions::new(8).expect("a power of two");
-        let layout = Layout::form((1..=4).map(member), partitions, Bucket::built_in());
-        let view = View::new(Arc::new(layout.expect("a layout")));
+        let view = view_of(4);
         let left = view.layout().step(&[Command::Leave(NodeId(4))], false).expect("it may leave");
         let joint = view.joint(1, Arc::new(left), Change::default(), Reaped::default());
         let mut row = Row::new(NodeId(4), "n".into(), "127.0.0.1:1".into());
@@ -286,9 +288,7 @@ mod tests {
 
     #[test]
     fn caught_up_node_stays_caught_up_after_a_view_bump() {
-        let partitions = Partitions::new(8).expect("a power of two");
-        let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
-        let view = View::new(Arc::new(layout.expect("a layout")));
+        let view = view_of(3);
         let joined = view.layout().step(&[Command::Join(member(4))], false).expect("it fits");
         let joint = |decree| {
             let next = Arc::new(joined.clone());
@@ -310,9 +310,7 @@ mod tests {
 
     #[test]
     fn change_that_adds_a_suspected_node_names_its_withdrawal() {
-        let partitions = Partitions::new(8).expect("a power of two");
-        let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
-        let view = View::new(Arc::new(layout.expect("a layout")));
+        let view = view_of(3);
         let replace = Command::Replace { old: NodeId(3), new: member(4) };
         for command in [replace, Command::Join(member(4))] {
             let next = view.layout().step(std::slice::from_ref(&command), false).expect("it fits");

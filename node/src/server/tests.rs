@@ -57,6 +57,11 @@ async fn ends(stream: &mut TcpStream) {
     assert!(ended.is_ok(), "the connection stays open");
 }
 
+/// Connects to the first node as a client.
+async fn connect(cluster: &Cluster) -> Connection {
+    Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap()
+}
+
 #[tokio::test]
 async fn wrong_cluster_or_format_is_refused_and_both_sides_are_named() {
     let cluster = Cluster::start(&Limits::default()).await;
@@ -134,8 +139,7 @@ async fn late_response_is_sent_while_the_client_waits() {
     let cluster = Cluster::start(&limits).await;
     let told = Arc::new(Notify::new());
     cluster.nodes[0].will([Act::When(told.clone(), WRITTEN)]);
-    let how = ConnectOptions::default();
-    let connection = Connection::open(&cluster.addresses[0], &how).await.unwrap();
+    let connection = connect(&cluster).await;
     let late = async {
         // The delay under test: respond more than a second after the request's timeout.
         tokio::time::sleep(Duration::from_millis(1_200)).await;
@@ -358,8 +362,7 @@ async fn overload_is_blamed_on_the_disk_if_a_commit_hangs() {
         let cluster = Cluster::start(&Limits { requests_in_flight, ..Limits::default() }).await;
         cluster.nodes[0].will([Act::Respond(overloaded.clone())]);
         *cluster.nodes[0].commit_age.lock().unwrap() = commit_age;
-        let connection =
-            Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
+        let connection = connect(&cluster).await;
         assert_eq!(connection.request(&get(5_000), Duration::from_secs(5)).await, expected);
     }
 }
@@ -370,8 +373,7 @@ async fn requests_above_the_limit_are_refused_as_overloaded() {
     let cluster = Cluster::start(&limits).await;
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
-    let connection =
-        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
+    let connection = connect(&cluster).await;
     let first = get(5_000);
     let timeout = Duration::from_secs(5);
     let second = async {
@@ -397,8 +399,7 @@ async fn write_is_abandoned_when_its_client_disconnects() {
     let cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
-    let connection =
-        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
+    let connection = connect(&cluster).await;
     let request = Request { operation: Operation::Delete { context: None }, ..get(5_000) };
     let timeout = Duration::from_secs(3_600);
     tokio::select! {
@@ -416,8 +417,7 @@ async fn abandoned_read_is_cancelled() {
     let cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
-    let connection =
-        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
+    let connection = connect(&cluster).await;
     let slow = get(60_000);
     tokio::select! {
         answered = connection.request(&slow, Duration::from_secs(60)) => {
@@ -436,9 +436,7 @@ async fn draining_server_finishes_requests_in_flight_and_refuses_new_ones() {
     let node = cluster.nodes[0].clone();
     let release = Arc::new(Notify::new());
     node.will([Act::When(release.clone(), WRITTEN)]);
-    let connection = Arc::new(
-        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap(),
-    );
+    let connection = Arc::new(connect(&cluster).await);
     let first = tokio::spawn({
         let connection = connection.clone();
         async move { connection.request(&get(5_000), Duration::from_secs(5)).await }

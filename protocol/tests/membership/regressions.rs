@@ -15,15 +15,9 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, network, with_seeds};
 
-use crate::bumps::{first_of_three, saves};
+use crate::bumps::{first_of_three, saves, step};
 
 const LONG: u64 = 60_000;
-
-fn step(membership: &mut Membership, input: MemberInput) -> Vec<MemberEffect> {
-    let mut effects = Vec::new();
-    membership.step(input, &mut effects);
-    effects
-}
 
 /// Returns a three-node view and the joint view that applies `staged` to it.
 fn views(staged: &Staged) -> (Arc<View>, Arc<View>) {
