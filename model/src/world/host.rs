@@ -159,11 +159,6 @@ impl Host {
         self.replica.is_some()
     }
 
-    /// The disk.
-    pub fn disk(&self) -> &Disk {
-        &self.disk
-    }
-
     /// The free space after the next `fill`: a disk fills up in two steps, and is then cleared.
     pub(crate) fn next_space(&self) -> FreeSpace {
         match self.space {
