@@ -26,11 +26,21 @@ pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     all
 }
 
+/// Reads all files below a directory.
+pub(crate) fn contents(dir: &Path) -> Vec<(Vec<u8>, PathBuf)> {
+    files(dir).into_iter().map(|path| (fs::read(&path).expect("a file"), path)).collect()
+}
+
+/// Copies a directory recursively.
 pub(crate) fn copy(from: &Path, to: &Path) {
-    for path in files(from) {
-        let target = to.join(path.strip_prefix(from).expect("it is below"));
-        fs::create_dir_all(target.parent().expect("a parent")).expect("a directory");
-        fs::copy(&path, &target).expect("a copy");
+    fs::create_dir_all(to).expect("a directory");
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
+        let target = to.join(entry.file_name());
+        if entry.file_type().expect("a type").is_dir() {
+            copy(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).expect("it is copied");
+        }
     }
 }
 

@@ -1,11 +1,7 @@
 //! A volume is mounted while its node is starting: the node stops, and leaves the store on that
 //! volume as it is (rule R2). A symbolic link stands in for the mount point.
 
-use std::{
-    fs,
-    os::unix::fs::symlink,
-    path::{Path, PathBuf},
-};
+use std::{fs, os::unix::fs::symlink, path::Path};
 
 use cartwheel_node::{EngineKind, NodeConfig, NodeError, StoreError};
 use tokio::{net::TcpStream, time::timeout};
@@ -13,8 +9,8 @@ use tokio::{net::TcpStream, time::timeout};
 use crate::{
     changes::{id, within},
     cluster::{Cluster, TIMEOUT, get_local, put, reserve},
-    flips,
-    identity::{begin, copy},
+    flips::{contents, copy},
+    identity::begin,
 };
 
 /// What the node is waiting for when its volume appears.
@@ -28,10 +24,6 @@ enum Phase {
     CorruptStore,
     /// The replacement of a store without an identity.
     UnknownStore,
-}
-
-fn contents(dir: &Path) -> Vec<(Vec<u8>, PathBuf)> {
-    flips::files(dir).into_iter().map(|path| (fs::read(&path).expect("a file"), path)).collect()
 }
 
 fn mount(volume: &Path, at: &Path) {

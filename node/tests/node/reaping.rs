@@ -10,13 +10,11 @@ use cartwheel_protocol::{
     request::{Operation, Refusal, Request, Response},
 };
 
-use crate::cluster::{Client, Cluster, TIMEOUT, add, cancel, get, get_local, polling::poll, put};
+use crate::cluster::{
+    Client, Cluster, TIMEOUT, add, by_all, cancel, get, get_local, polling::poll, put,
+};
 
 const KEYS: usize = 40;
-
-fn by_all(request: Request) -> Request {
-    Request { quorum: Some(3), ..request }
-}
 
 /// Reads a key, and deletes it with the returned context.
 async fn delete(client: &Client, name: &str) {

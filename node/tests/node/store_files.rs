@@ -121,17 +121,6 @@ async fn node_whose_store_is_swapped_for_a_copy_stops_and_does_not_return() {
     }
 }
 
-/// Reads all files below `dir`.
-#[cfg(target_os = "linux")]
-fn contents(dir: &Path) -> std::collections::BTreeMap<std::path::PathBuf, Vec<u8>> {
-    let paths = fs::read_dir(dir).expect("a directory").map(|it| it.expect("an entry").path());
-    let files = paths.flat_map(|path| match path.is_dir() {
-        true => contents(&path),
-        false => [(path.clone(), fs::read(path).expect("a file"))].into(),
-    });
-    files.collect()
-}
-
 /// A volume that is mounted over the data directory takes its path in the same way.
 #[test]
 #[cfg(target_os = "linux")]
@@ -145,7 +134,7 @@ fn open_engine_keeps_to_its_directory_when_another_store_takes_the_path() {
     }
     let engine = engine::open(Fjall, &path, &options).expect("a store");
     fs::rename(&path, &hidden).and_then(|()| fs::rename(&other, &path)).expect("they are swapped");
-    let before = contents(&path);
+    let before = flips::contents(&path);
 
     // Each value fills a memtable, so later commits wait for tables to be written.
     for key in 0..8 {
@@ -156,7 +145,7 @@ fn open_engine_keeps_to_its_directory_when_another_store_takes_the_path() {
     assert_matches!(engine.check(), Err(EngineError::Vanished(_)));
     drop(engine);
 
-    assert!(contents(&path) == before, "the other store has changed");
+    assert!(flips::contents(&path) == before, "the other store has changed");
     let engine = engine::open(Fjall, &hidden, &options).expect("an intact store");
     assert_eq!(engine.scan(b"", None, 9).expect("it is read").len(), 8);
 }

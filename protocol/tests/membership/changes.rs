@@ -16,6 +16,8 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
 
+use crate::staging::accepting;
+
 const SEEDS: std::ops::Range<u64> = 0..40;
 /// A generous timeout, in milliseconds. The gossip period is 100 ms, and a change takes a few
 /// periods.
@@ -29,10 +31,6 @@ fn cluster(seed: u64, members: u64) -> Members {
 
 fn set<const N: usize>(nodes: [u64; N]) -> BTreeSet<u64> {
     nodes.into()
-}
-
-fn accepting(id: u128, command: Command) -> Staged {
-    Staged { id, base: 1, change: StagedChange::Change { command, accept_loss: true, force: true } }
 }
 
 fn withdraw(id: u128, of: u128) -> Staged {

@@ -13,7 +13,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change};
 
-fn accepting(id: u128, command: Command) -> Staged {
+pub(crate) fn accepting(id: u128, command: Command) -> Staged {
     Staged { id, base: 1, change: StagedChange::Change { command, accept_loss: true, force: true } }
 }
 

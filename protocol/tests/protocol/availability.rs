@@ -12,7 +12,10 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::scripted::{Replicas, Setup};
 
-use crate::support::requests::{key, put, sloppy};
+use crate::{
+    reap_runs::adopt_everywhere,
+    support::requests::{key, put, sloppy},
+};
 
 /// Starts a node for each letter of `zones`, with buckets of every quorum and spread that fits.
 fn cluster(zones: &str, fallbacks: bool) -> Replicas {
@@ -37,15 +40,8 @@ fn cluster(zones: &str, fallbacks: bool) -> Replicas {
     }
     cluster.change(&buckets, &[]).expect("the buckets are valid");
     cluster.finish().expect("a change is in progress");
-    adopt(&mut cluster);
+    adopt_everywhere(&mut cluster);
     cluster
-}
-
-fn adopt(cluster: &mut Replicas) {
-    for node in cluster.ids() {
-        cluster.adopt(node);
-    }
-    cluster.run_until_idle();
 }
 
 /// Returns whether a request succeeds if `me` suspects the peers `cut` and cannot send to them.
@@ -120,6 +116,6 @@ fn dry_run_counts_both_layouts_of_a_change_as_requests_do() {
     let old = cluster.view.member(NodeId(2)).expect("an owner").clone();
     let new = Member { id: NodeId(5), name: "n5".into(), address: "n5:1".into(), ..old };
     cluster.change(&[Command::Replace { old: old.id, new }], &[]).expect("a valid change");
-    adopt(&mut cluster);
+    adopt_everywhere(&mut cluster);
     compare(&cluster, true);
 }

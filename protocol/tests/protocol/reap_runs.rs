@@ -72,7 +72,7 @@ fn requested_page(effects: Vec<NodeEffect>) -> Arc<ReapPage> {
     page.expect("a round is requested")
 }
 
-fn adopt_everywhere(cluster: &mut Replicas) {
+pub(crate) fn adopt_everywhere(cluster: &mut Replicas) {
     for node in cluster.ids() {
         cluster.adopt(node);
     }
