@@ -16,7 +16,7 @@ use cartwheel_traffic::proxy::Proxy;
 use tokio::task::spawn_blocking;
 
 use crate::{
-    cluster::{TestCluster, run},
+    cluster::TestCluster,
     command::cartwheel,
     refusals::json,
     running::{MAX_WAIT, Running, eventually},
@@ -85,78 +85,72 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     assert!(code == 1 && said.starts_with("not healthy: too few members"), "{code}: {said}");
 }
 
-#[test]
-fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
-    run(async {
-        let mistaken = TestCluster::start(3).await;
-        let real = TestCluster::start(3).await;
-        let (dead, _reserved) = reserve();
-        let stray = mistaken.nodes.addresses()[0];
-        let member = real.nodes.addresses()[0].to_string();
-        let opened = Connection::open(&member, &ConnectOptions::default()).await;
-        let id = opened.expect("a connection").cluster().to_string();
+#[tokio::test]
+async fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
+    let mistaken = TestCluster::start(3).await;
+    let real = TestCluster::start(3).await;
+    let (dead, _reserved) = reserve();
+    let stray = mistaken.nodes.addresses()[0];
+    let member = real.nodes.addresses()[0].to_string();
+    let opened = Connection::open(&member, &ConnectOptions::default()).await;
+    let id = opened.expect("a connection").cluster().to_string();
 
-        let commands =
-            ["wait --node", "get colour --node", "bench --against", "campaign --against"];
-        for nodes in [format!("{stray},{dead},{member}"), format!("{member},{stray}")] {
-            for command in commands {
-                let command = format!("{command} {nodes}");
-                let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
-                let is_refused = code != 0 && said.contains("two clusters") && said.contains(&id);
-                assert!(is_refused, "{command}: {code}: {said}");
-            }
-            let (_, said) = cartwheel(&["ring", "--node", &nodes]);
-            assert!(said.matches("--cluster ").count() == 2, "{said}");
-            let (code, said) = cartwheel(&["wait", "--node", &nodes, "--cluster", &id]);
-            assert_eq!(code, 0, "{nodes}: {said}");
+    let commands = ["wait --node", "get colour --node", "bench --against", "campaign --against"];
+    for nodes in [format!("{stray},{dead},{member}"), format!("{member},{stray}")] {
+        for command in commands {
+            let command = format!("{command} {nodes}");
+            let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
+            let is_refused = code != 0 && said.contains("two clusters") && said.contains(&id);
+            assert!(is_refused, "{command}: {code}: {said}");
         }
+        let (_, said) = cartwheel(&["ring", "--node", &nodes]);
+        assert!(said.matches("--cluster ").count() == 2, "{said}");
+        let (code, said) = cartwheel(&["wait", "--node", &nodes, "--cluster", &id]);
+        assert_eq!(code, 0, "{nodes}: {said}");
+    }
 
-        // Neither a dead address nor another name of a member is a second cluster.
-        let alias = member.replace("127.0.0.1", "localhost");
-        let (code, said) = cartwheel(&["wait", "--node", &format!("{member},{dead},{alias}")]);
-        assert_eq!(code, 0, "{said}");
+    // Neither a dead address nor another name of a member is a second cluster.
+    let alias = member.replace("127.0.0.1", "localhost");
+    let (code, said) = cartwheel(&["wait", "--node", &format!("{member},{dead},{alias}")]);
+    assert_eq!(code, 0, "{said}");
 
-        // If most addresses are silent and unknown, the real cluster may be down.
-        let (down, _reserved) = reserve();
-        let nodes = format!("{member},{dead},{down}");
-        let dir = tempfile::tempdir().expect("a directory");
-        let to = dir.path().display().to_string();
-        for command in [&["wait"][..], &["status"], &["reap"], &["backup", "--to", &to]] {
-            let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
-            assert!(code == 2 && said.contains(&dead) && said.contains(&down), "{code}: {said}");
-            let (code, said) =
-                cartwheel(&[command, &["--node", &nodes, "--cluster", &id]].concat());
-            assert!(code == 0 || said.starts_with("not healthy"), "{command:?}: {said}");
-        }
+    // If most addresses are silent and unknown, the real cluster may be down.
+    let (down, _reserved) = reserve();
+    let nodes = format!("{member},{dead},{down}");
+    let dir = tempfile::tempdir().expect("a directory");
+    let to = dir.path().display().to_string();
+    for command in [&["wait"][..], &["status"], &["reap"], &["backup", "--to", &to]] {
+        let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
+        assert!(code == 2 && said.contains(&dead) && said.contains(&down), "{code}: {said}");
+        let (code, said) = cartwheel(&[command, &["--node", &nodes, "--cluster", &id]].concat());
+        assert!(code == 0 || said.starts_with("not healthy"), "{command:?}: {said}");
+    }
 
-        // A client does not wait for a slow address, but these commands must.
-        let slow = Proxy::delaying(stray, Duration::from_millis(200)).expect("a proxy");
-        let nodes = format!("{member},{}", slow.address());
-        let asking = spawn_blocking(move || until(&["status", "--node", &nodes], "--cluster"));
-        assert_eq!(asking.await.expect("it is refused"), 254);
+    // A client does not wait for a slow address, but these commands must.
+    let slow = Proxy::delaying(stray, Duration::from_millis(200)).expect("a proxy");
+    let nodes = format!("{member},{}", slow.address());
+    let asking = spawn_blocking(move || until(&["status", "--node", &nodes], "--cluster"));
+    assert_eq!(asking.await.expect("it is refused"), 254);
 
-        // Members that are down are known under their other names too.
-        real.kill(1).await;
-        real.kill(2).await;
-        let addresses = real.nodes.addresses().iter();
-        let aliases = Vec::from_iter(addresses.map(|at| format!("localhost:{}", at.port())));
-        let (code, said) = cartwheel(&["status", "--node", &aliases.join(",")]);
-        assert!(code == 1 && said.starts_with("not healthy"), "{code}: {said}");
-    });
+    // Members that are down are known under their other names too.
+    real.kill(1).await;
+    real.kill(2).await;
+    let addresses = real.nodes.addresses().iter();
+    let aliases = Vec::from_iter(addresses.map(|at| format!("localhost:{}", at.port())));
+    let (code, said) = cartwheel(&["status", "--node", &aliases.join(",")]);
+    assert!(code == 1 && said.starts_with("not healthy"), "{code}: {said}");
 }
 
 /// Regression test: a handshake had one second, whatever `--timeout` said.
-#[test]
-fn long_timeout_lets_a_command_connect_over_a_slow_link() {
-    run(async {
-        let cluster = TestCluster::start(3).await;
-        let node = cluster.nodes.addresses()[0];
-        let slow = Proxy::delaying(node, Duration::from_millis(550)).expect("a proxy");
-        let address = slow.address().to_string();
-        let ring = move || cartwheel(&["ring", "--node", &address, "--timeout", "60s"]);
-        let (code, said) = spawn_blocking(ring).await.expect("it ends");
-        assert_eq!(code, 0, "{said}");
-    });
+#[tokio::test]
+async fn long_timeout_lets_a_command_connect_over_a_slow_link() {
+    let cluster = TestCluster::start(3).await;
+    let node = cluster.nodes.addresses()[0];
+    let slow = Proxy::delaying(node, Duration::from_millis(550)).expect("a proxy");
+    let address = slow.address().to_string();
+    let ring = move || cartwheel(&["ring", "--node", &address, "--timeout", "60s"]);
+    let (code, said) = spawn_blocking(ring).await.expect("it ends");
+    assert_eq!(code, 0, "{said}");
 }
 
 #[test]
@@ -227,13 +221,11 @@ fn init_retries_while_a_proxy_closes_its_connections() {
 }
 
 /// Campaigns must test the cluster that an operator gets. They once ran an older wire version.
-#[test]
-fn cluster_of_the_harness_has_the_newest_wire_version() {
-    run(async {
-        let cluster = TestCluster::start(1).await;
-        let node = cluster.nodes.addresses()[0].to_string();
-        let connection = Connection::open(&node, &ConnectOptions::default()).await;
-        let status = connection.expect("a handshake").status(MAX_WAIT).await.expect("a response");
-        assert_eq!(status.count("wire-version"), Some(Formats::SUPPORTED.newest.into()));
-    });
+#[tokio::test]
+async fn cluster_of_the_harness_has_the_newest_wire_version() {
+    let cluster = TestCluster::start(1).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let connection = Connection::open(&node, &ConnectOptions::default()).await;
+    let status = connection.expect("a handshake").status(MAX_WAIT).await.expect("a response");
+    assert_eq!(status.count("wire-version"), Some(Formats::SUPPORTED.newest.into()));
 }

@@ -189,9 +189,3 @@ impl TestCluster {
 pub(crate) fn add_id() -> String {
     uuid::Uuid::now_v7().to_string()
 }
-
-/// Runs a test's future on a runtime of its own, in the test's thread.
-pub(crate) fn run<T>(test: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(test)
-}
