@@ -188,6 +188,12 @@ impl Scenario {
             network.bytes_per_s = NonZeroU64::new(128 << 10 << rng.below(5));
         }
         cluster.cold_values_per_s = (may_refuse && rng.chance(0.1)).then(|| rng.between(5, 30));
+        // A small page holds one such value. Each lost page costs a timeout, so a layout change
+        // would outlast the wait for convergence.
+        let is_lossy = cluster.network.is_some_and(|network| network.lost_ppm > 0);
+        if cluster.cold_values_per_s.is_some() && is_lossy {
+            cluster.limits.remove(PAGE_BYTES.0);
+        }
     }
 
     /// Adds settings and attributes. In a few scenarios, two additions overflow a session token,

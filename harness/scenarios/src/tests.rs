@@ -236,6 +236,15 @@ fn the_adversary_stays_paused_during_the_final_reads_of_registers() {
     assert_eq!(play(&scenario, None).failure, None);
 }
 
+/// With one value per page, its layout changes took longer than the wait for convergence.
+#[test]
+fn cold_values_move_in_time_over_a_lossy_network() {
+    let scenario = Scenario::draw(2_027_010_915_087);
+    assert!(scenario.cluster.cold_values_per_s.is_some());
+    assert!(scenario.cluster.network.is_some_and(|network| network.lost_ppm > 40_000));
+    assert_eq!(play(&scenario, None).failure, None);
+}
+
 /// The control: plain gets and puts are not linearizable.
 #[test]
 fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
