@@ -245,6 +245,14 @@ fn cold_values_move_in_time_over_a_lossy_network() {
     assert_eq!(play(&scenario, None).failure, None);
 }
 
+/// A dead member that owned no partition was to get one, and its removal was blocked.
+#[test]
+fn the_operator_withdraws_a_change_that_makes_a_dead_member_an_owner() {
+    let scenario = Scenario::draw(5583);
+    assert!(scenario.cluster.adversary.is_some_and(|adversary| adversary.command_ppm > 0));
+    assert_eq!(play(&scenario, None).failure, None);
+}
+
 /// The control: plain gets and puts are not linearizable.
 #[test]
 fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {

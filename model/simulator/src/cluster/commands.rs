@@ -136,13 +136,18 @@ impl Cluster {
         // Two dead joiners can block each other's removal, and with a strict quorum of one a single
         // joiner blocks its own, so withdraw their joins instead.
         let dead: Vec<_> = newest.members().iter().filter(is_dead).map(|of| of.id).collect();
-        let may_block = dead.len() > 1 || !Plan::below_quorum(newest, &dead).is_empty();
-        if self.adversary.is_paused && may_block {
-            let joins = view.change().commands.iter().filter(|staged| {
-                let StagedChange::Change { command, .. } = &staged.change else { return false };
-                matches!(command, Command::Join(member) if is_dead(&member))
+        let is_below_quorum = !Plan::below_quorum(newest, &dead).is_empty();
+        if self.adversary.is_paused && (dead.len() > 1 || is_below_quorum) {
+            let applied = &view.change().commands;
+            let joins = applied.iter().filter(|staged| {
+                matches!(staged.change.command(), Some(Command::Join(member)) if is_dead(&member))
             });
-            withdrawn.extend(joins.map(|staged| staged.id));
+            let mut blocking = Vec::from_iter(joins);
+            // One that got no partition has finished its join, and this change makes it an owner.
+            if is_below_quorum && blocking.is_empty() {
+                blocking.extend(applied.iter());
+            }
+            withdrawn.extend(blocking.iter().map(|staged| staged.id));
         }
         commands.chain(withdrawn.into_iter().map(StagedChange::Withdraw)).collect()
     }
