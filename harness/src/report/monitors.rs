@@ -22,7 +22,7 @@ pub(super) fn property(found: &Monitored, is_conclusive: bool) -> Property {
     )
 }
 
-/// Adds a monitor's violations to the other anomalies. If there are any, it scans the history again.
+/// Adds a monitor's violations to the other anomalies. If there are any, it reads the history.
 pub(super) fn explain(found: &Monitored, history: &History, diagnosis: &mut Diagnosis) {
     for MonitorViolation { add_id, index, time_ns, why, .. } in &found.violations {
         diagnosis.times_ns.push(*time_ns);
