@@ -278,6 +278,7 @@ pub const SIMULATED: &[Mutant] = &[
     Mutant::ChunksOverwritten,
     Mutant::TargetsOnlyCached,
     Mutant::StalePrefetchCached,
+    Mutant::StaleDigestKept,
     Mutant::BackgroundSkipsCache,
     Mutant::BatchEndsEarly,
     Mutant::ShedWithoutReply,

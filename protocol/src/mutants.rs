@@ -463,6 +463,8 @@ mutants! {
     TargetsOnlyCached = "targets-only-cached" of "R4",
     /// A prefetch is cached although its key was written meanwhile.
     StalePrefetchCached = "stale-prefetch-cached" of "R4",
+    /// A write leaves the key's old digest in the digest table.
+    StaleDigestKept = "stale-digest-kept" of "R4",
     /// Background writes leave the cache as it is.
     BackgroundSkipsCache = "background-skips-cache" of "R4",
     /// A shard handles only the first message of a batch.

@@ -73,6 +73,10 @@ impl<S: Storage> Storage for Traced<'_, S> {
     fn digest(&self, key: &RecordKey, object: &Object) -> Digest {
         self.storage.digest(key, object)
     }
+
+    fn is_known_to_have(&self, key: &RecordKey, digest: Digest) -> bool {
+        self.storage.is_known_to_have(key, digest)
+    }
 }
 
 /// A writer that fails at a byte limit, so that the remaining text is never formatted.

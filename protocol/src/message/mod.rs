@@ -314,6 +314,12 @@ impl Message {
         ) || matches!(&self.body, Body::Forward { asked, .. } if asked.operation.is_read())
     }
 
+    /// Returns the coordinator's digest, if the message is a digest read.
+    pub fn expected_digest(&self) -> Option<Digest> {
+        let Body::Delta(DeltaBody::GetIfDifferent { digest, .. }) = self.body else { return None };
+        Some(digest)
+    }
+
     /// Returns the client request that the message belongs to, or `None` for background work and
     /// the deltas of large objects.
     pub fn request(&self) -> Option<RequestId> {

@@ -442,17 +442,20 @@ impl Concerns<'_> {
             }
             DeltaBody::GetIfDifferent { request, key, digest } => {
                 let key = placed(key);
+                let may_confirm = env.view.wire_version() >= DIGEST_READ_VERSION;
+                let equal = DeltaBody::GetEqual { request, digest }.into();
+                if may_confirm && env.storage.is_known_to_have(&key, digest) {
+                    return env.send(node, partition, equal);
+                }
+
                 let result = own_copy::read_result(env, &key);
                 let is_equal = match &result {
                     ReadResult::Found(own) => env.storage.digest(&key, own) == digest,
                     ReadResult::Absent | ReadResult::Corrupt => false,
                 };
                 mutant!(DigestNotCompared, let is_equal = matches!(result, ReadResult::Found(_)));
-                let body = if is_equal && env.view.wire_version() >= DIGEST_READ_VERSION {
-                    DeltaBody::GetEqual { request, digest }.into()
-                } else {
-                    Body::GetOk { request, result }
-                };
+                let body =
+                    if is_equal && may_confirm { equal } else { Body::GetOk { request, result } };
                 env.send(node, partition, body);
             }
             DeltaBody::GetEqual { request, digest } => {

@@ -138,4 +138,18 @@ impl Storage for Compared<'_> {
         assert_eq!(self.records.digest(key, object), digest, "the cached digest of {key} (R4)");
         digest
     }
+
+    fn is_known_to_have(&self, key: &RecordKey, digest: Digest) -> bool {
+        if !self.records.is_known_to_have(key, digest) {
+            return false;
+        }
+        let written = self.oracle().read(key);
+        let has_digest = matches!(&written, Stored::Found(Record { object, corrupt: None, .. })
+            if object.digest(&key.key) == digest);
+        if !has_digest {
+            let why = format!("as having the digest {digest}, although it is {written}");
+            self.mismatch.get_or_init(|| Mismatch { key: Some(key.clone()), ..Mismatch::new(why) });
+        }
+        has_digest
+    }
 }

@@ -13,12 +13,13 @@ use std::{cell::OnceCell, time::Duration};
 use bytes::Bytes;
 use cartwheel_protocol::{
     key::RecordKey,
-    object::{Digest, Entry},
+    object::{Digest, Entry, Object},
     record::Record,
 };
 use quick_cache::{OptionsBuilder, Weighter, unsync::Cache};
 
 use super::{
+    digests::DigestTable,
     engine_key,
     rows::{self, Rows},
 };
@@ -32,6 +33,8 @@ const SLOT_BYTES: usize = 40;
 /// A full cache admits one in this many new records. Hot records still get in quickly, while a
 /// uniform workload does not pay for an eviction on every read.
 const ADMIT_ONE_IN: u32 = 17;
+/// The digest table gets one in this many bytes of the cache's memory.
+const DIGEST_SHARE: u64 = 8;
 
 /// The current state of some of a shard's keys.
 #[derive(Clone, Debug)]
@@ -42,6 +45,9 @@ pub(super) struct RecordCache {
     /// The last state that was not admitted. A step nearly always writes the key that it has just
     /// read, and may read it twice.
     latest: Option<(RecordKey, Cached)>,
+    digests: DigestTable,
+    /// Whether a record has ever lacked room. Until then, the digest table is not needed.
+    has_overflowed: bool,
     /// Number of admission attempts, modulo [`ADMIT_ONE_IN`].
     turn: u32,
 }
@@ -54,7 +60,7 @@ pub(super) struct Cached {
     /// How the record is stored in the engine.
     pub(super) rows: Rows,
     /// The digest of the record's object, once a step has asked for it.
-    pub(super) digest: OnceCell<Digest>,
+    digest: OnceCell<Digest>,
     /// Memory of the entry, which takes a pass over the record to compute.
     weight: u64,
 }
@@ -115,13 +121,22 @@ impl Loaded {
 
 impl RecordCache {
     pub(super) fn new(limits: &Limits) -> Self {
-        let bytes = limits.cache_bytes;
+        let digest_bytes = limits.cache_bytes / DIGEST_SHARE;
+        let bytes = limits.cache_bytes - digest_bytes;
         // Ghost entries, which remember evicted keys, are placed by a random hash. With them, the
         // simulator could not repeat a run.
         let options = OptionsBuilder::new().weight_capacity(bytes).ghost_allocation(0.0).build();
         let options = options.expect("the capacity is set");
         let entries = Cache::with_options(options, Size, Default::default(), Default::default());
-        Self { entries, max_weight: bytes / limits.min_cached_records, latest: None, turn: 0 }
+        let max_weight = limits.cache_bytes / limits.min_cached_records;
+        Self {
+            entries,
+            max_weight: max_weight.min(bytes),
+            latest: None,
+            digests: DigestTable::within(digest_bytes),
+            has_overflowed: false,
+            turn: 0,
+        }
     }
 
     pub(super) fn get(&self, key: &RecordKey) -> Option<&Cached> {
@@ -139,9 +154,32 @@ impl RecordCache {
         }
     }
 
+    /// Returns the digest of `object`, and remembers it if that is the key's current object.
+    pub(super) fn digest(&mut self, key: &RecordKey, object: &Object) -> Digest {
+        let compute = || object.digest(&key.key);
+        let Some(Cached { record: Some(record), digest, .. }) = self.peek(key) else {
+            return compute();
+        };
+        if record.object != *object {
+            return compute();
+        }
+
+        let digest = *digest.get_or_init(compute);
+        if record.corrupt.is_none() && self.has_overflowed {
+            self.digests.insert(key, digest);
+        }
+        digest
+    }
+
+    /// Returns whether the key is known to have an unmarked record with this digest.
+    pub(super) fn has_digest(&self, key: &RecordKey, digest: Digest) -> bool {
+        self.digests.has(key, digest)
+    }
+
     /// Adds the state of a key that is not cached. An absent key is admitted only if `is_costly`,
     /// which says that reading it again would cost more than an eviction.
     pub(super) fn insert(&mut self, key: RecordKey, cached: Cached, is_costly: bool) {
+        self.has_overflowed |= !self.fits(&cached) || !self.has_room(&cached);
         if self.fits(&cached) && (is_costly || cached.record.is_some() && self.admits(&cached)) {
             self.entries.insert(key, cached);
         } else {
@@ -151,6 +189,7 @@ impl RecordCache {
 
     /// Records a write.
     pub(super) fn write(&mut self, key: RecordKey, cached: Cached) {
+        self.forget_digest(&key);
         self.latest.take_if(|(latest, _)| *latest == key);
         if self.entries.peek(&key).is_none() {
             self.insert(key, cached, false);
@@ -163,6 +202,7 @@ impl RecordCache {
 
     /// Forgets a key, so that its next read goes to the engine.
     pub(super) fn remove(&mut self, key: &RecordKey) {
+        self.forget_digest(key);
         self.latest.take_if(|(latest, _)| latest == key);
         self.entries.remove(key);
     }
@@ -173,13 +213,22 @@ impl RecordCache {
         self.latest = None;
     }
 
+    fn forget_digest(&mut self, key: &RecordKey) {
+        mutant!(StaleDigestKept, return);
+        self.digests.remove(key);
+    }
+
     fn fits(&self, cached: &Cached) -> bool {
         cached.weight <= self.max_weight
     }
 
     fn admits(&mut self, cached: &Cached) -> bool {
         self.turn = (self.turn + 1) % ADMIT_ONE_IN;
-        self.turn == 0 || self.entries.weight() + cached.weight <= self.entries.capacity()
+        self.turn == 0 || self.has_room(cached)
+    }
+
+    fn has_room(&self, cached: &Cached) -> bool {
+        self.entries.weight() + cached.weight <= self.entries.capacity()
     }
 }
 

@@ -8,6 +8,7 @@
 //! read or cannot list its keys.
 
 mod cache;
+mod digests;
 mod recent_reads;
 pub mod rows;
 
@@ -179,6 +180,11 @@ impl ShardStorage {
     pub(crate) fn is_in_memory(&self, key: &RecordKey) -> bool {
         self.cache.borrow().get(key).is_some()
             || self.overlay.uncommitted(&engine_key(key)).is_some()
+    }
+
+    /// See [`Storage::is_known_to_have`].
+    pub(crate) fn has_digest(&self, key: &RecordKey, digest: Digest) -> bool {
+        self.cache.borrow().has_digest(key, digest)
     }
 
     /// Announces a read of `key` on another thread. The key must not be [in
@@ -384,13 +390,11 @@ impl Storage for Records<'_> {
     }
 
     fn digest(&self, key: &RecordKey, object: &Object) -> Digest {
-        let compute = || object.digest(&key.key);
-        match self.storage.cache.borrow().peek(key) {
-            Some(Cached { record: Some(record), digest, .. }) if record.object == *object => {
-                *digest.get_or_init(compute)
-            }
-            Some(_) | None => compute(),
-        }
+        self.storage.cache.borrow_mut().digest(key, object)
+    }
+
+    fn is_known_to_have(&self, key: &RecordKey, digest: Digest) -> bool {
+        self.storage.has_digest(key, digest)
     }
 }
 

@@ -25,6 +25,10 @@ fn record(counter: u64) -> Record {
     Record { own: Some(own), hint_targets, ..Record::default() }
 }
 
+fn object(counter: u64) -> Object {
+    Object::from_parts(VersionVector::from_dots(record(counter).own), Vec::new(), Vec::new())
+}
+
 fn storage(shard: u16, cache_bytes: u64) -> ShardStorage {
     ShardStorage::new(ShardId(shard), SHARDS, &Limits { cache_bytes, ..Limits::default() })
 }
@@ -54,10 +58,6 @@ fn a_record_is_read_back_before_and_after_its_commit() {
 
 #[test]
 fn remembered_digest_is_returned_only_for_its_own_object() {
-    let object = |counter| {
-        let seen = VersionVector::from_dots(record(counter).own);
-        Object::from_parts(seen, Vec::new(), Vec::new())
-    };
     let engine = TestEngine::default();
     let mut storage = storage(1, 1 << 20);
     let mut records = storage.over(&engine);
@@ -68,6 +68,38 @@ fn remembered_digest_is_returned_only_for_its_own_object() {
             assert_eq!(records.digest(&key, &asked), asked.digest(&key.key));
         }
     }
+}
+
+#[test]
+fn digest_of_an_uncached_record_is_known_until_it_is_written_marked_or_found_corrupt() {
+    let engine = TestEngine::default();
+    // No record fits into this cache.
+    let mut storage = storage(1, 1 << 10);
+    let key = key(1, "k");
+    let store = |storage: &mut ShardStorage, counter, corrupt| {
+        let record = Record { object: object(counter), corrupt, ..Record::default() };
+        storage.over(&engine).write(key.clone(), Some(record));
+        let digest = storage.over(&engine).digest(&key, &object(counter));
+        commit(&engine, storage);
+        digest
+    };
+
+    let first = store(&mut storage, 1, None);
+    assert!(storage.has_digest(&key, first) && !storage.is_in_memory(&key));
+    let other = storage.over(&engine).digest(&key, &object(2));
+    assert!(!storage.has_digest(&key, other), "it is not the stored object");
+
+    storage.over(&engine).write(key.clone(), None);
+    assert!(!storage.has_digest(&key, first) && !storage.has_digest(&key, Digest(0)));
+
+    let marked = store(&mut storage, 2, Some(ViewId::of_layout(1)));
+    assert!(!storage.has_digest(&key, marked));
+
+    let last = store(&mut storage, 3, None);
+    assert!(storage.has_digest(&key, last));
+    engine.set(&engine_key(&key), Some(Bytes::from_static(b"garbage")));
+    storage.over(&engine).scan(&key, None, 1);
+    assert!(!storage.has_digest(&key, last));
 }
 
 #[test]

@@ -74,6 +74,16 @@ pub(super) struct Prefetcher<C> {
 }
 
 impl<C> Arrival<C> {
+    /// Returns whether the input's step would read its `key` from the engine.
+    fn reads_engine(&self, key: &RecordKey, storage: &ShardStorage) -> bool {
+        if let Self::Message { message, .. } = self
+            && message.expected_digest().is_some_and(|digest| storage.has_digest(key, digest))
+        {
+            return false;
+        }
+        !storage.is_in_memory(key)
+    }
+
     /// Returns the part of `usage` that counts this input, and the input's size.
     fn share_of<'a>(&self, usage: &'a mut Usage) -> (&'a mut usize, usize) {
         match self {
@@ -124,7 +134,7 @@ impl<C> Prefetcher<C> {
         let Some(key) = self.key_of(&arrival) else { return Offered::Ready(arrival) };
         // An input must not overtake those that already wait for the same key.
         let is_new = !self.waiting.contains_key(&key);
-        if is_new && (!storage.recent_reads().is_slow || storage.is_in_memory(&key)) {
+        if is_new && (!storage.recent_reads().is_slow || !arrival.reads_engine(&key, storage)) {
             return Offered::Ready(arrival);
         }
         if self.count >= self.limits.max_waiting_inputs {
