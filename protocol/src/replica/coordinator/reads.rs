@@ -29,7 +29,10 @@ use crate::{
         step::Timer,
     },
     requests::{request::Response, validate::Placement},
-    versions::{delta::Delta, object::Digest},
+    versions::{
+        delta::Delta,
+        object::{Digest, Object},
+    },
     wire_version::DIGEST_READ_VERSION,
 };
 
@@ -182,14 +185,19 @@ impl InFlight {
 /// Counts the local replica as a response to a read.
 pub(super) fn count_own_copy(env: &mut Env<'_>, get: &mut Get) {
     let result = own_copy::read_result(env, &get.key);
-    let compared_sizes = env.config.digest_read_bytes..env.config.large_object_bytes;
     if let ReadResult::Found(own) = &result
-        && compared_sizes.contains(&own.size_hint())
+        && own.size_hint() >= env.config.digest_read_bytes
+        && !gains_from_delta(env, own)
         && env.view.wire_version() >= DIGEST_READ_VERSION
     {
         get.compare_with(own, env.storage.digest(&get.key, own));
     }
     get.count(env.me, result, env.view.id());
+}
+
+/// Returns whether an object is large without its cancelled ids, which a delta never omits.
+fn gains_from_delta(env: &Env<'_>, object: &Object) -> bool {
+    object.size_hint() - size_of_val(object.cancelled()) >= env.config.large_object_bytes
 }
 
 /// Returns whether a read may initially query only a quorum of owners. The coordinator must be an
@@ -235,7 +243,7 @@ fn ask_deferred_owners(env: &mut Env<'_>, id: RequestId, get: &mut Get) -> bool 
 fn send_get(env: &mut Env<'_>, to: NodeId, id: RequestId, get: &Get) {
     let request = id;
     let key = get.key.key.clone();
-    let body = if get.bytes() >= env.config.large_object_bytes {
+    let body = if get.objects().any(|object| gains_from_delta(env, object)) {
         DeltaBody::Get { request, key, seen: get.seen() }.into()
     } else if let Some(digest) = get.digest() {
         DeltaBody::GetIfDifferent { request, key, digest }.into()
