@@ -1,7 +1,7 @@
 //! The live entries of an object, as a shared list that knows its size.
 //!
-//! A request asks for the size of its object and compares it with its clones several times. Neither
-//! should take a pass over a large cart.
+//! A request asks for the size of its object several times, which should not take a pass over a
+//! large cart.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::ops::Deref;
@@ -14,8 +14,7 @@ use crate::{
 };
 
 /// An immutable list of entries, sorted by dot. Clones share their memory.
-#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialOrd)]
-#[expect(clippy::derived_hash_with_manual_eq, reason = "`eq` only adds a shortcut")]
+#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct Entries {
     list: Arc<[(Dot, Entry)]>,
     size_hint: usize,
@@ -58,12 +57,6 @@ impl Deref for Entries {
 
     fn deref(&self) -> &Self::Target {
         &self.list
-    }
-}
-
-impl PartialEq for Entries {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.list, &other.list) || self.list == other.list
     }
 }
 
