@@ -8,6 +8,10 @@ use super::{
     chunks::{self, ChunkIndex, Format, Head},
 };
 
+/// After this many changed chunks in a row, the rest of a value is written without a comparison.
+/// It has then been replaced, or its bytes have shifted.
+const MAX_CHANGED_CHUNKS: usize = 3;
+
 /// Writes to a tree: for each entry key new bytes, or `None` to remove the entry.
 pub type Writes = Vec<(Vec<u8>, Option<Bytes>)>;
 
@@ -201,14 +205,17 @@ fn write_chunks(
 ) -> Result<ChunkIndex, StorageError> {
     let mut index = ChunkIndex::new(tree.format(), value.len(), before);
     let mut writes = vec![(chunks::orphan_marker_key(key), Some(Bytes::new()))];
+    let mut changed_in_a_row = 0;
     for (number, chunk) in (0..).zip(value.chunks(tree.format().chunk_bytes)) {
         if before.is_some_and(|before| number < before.count()) {
-            match tree.get(&index.chunk_key(key, number)) {
-                Ok(Some(old)) if old == chunk => continue,
-                // The comparison only saves a write.
-                Ok(_) | Err(StorageError::Io(_)) => index.flip_side(number),
-                Err(error) => return Err(error),
+            if changed_in_a_row < MAX_CHANGED_CHUNKS
+                && has_chunk(tree, &index.chunk_key(key, number), chunk)?
+            {
+                changed_in_a_row = 0;
+                continue;
             }
+            changed_in_a_row += 1;
+            index.flip_side(number);
             mutant!(ChunksOverwritten, index.flip_side(number));
         }
         writes.push((index.chunk_key(key, number), Some(value.slice_ref(chunk))));
@@ -218,6 +225,15 @@ fn write_chunks(
     }
     tree.apply(writes)?;
     Ok(index)
+}
+
+/// Returns whether `chunk` is known to be stored. That only saves a write, so a read may fail.
+fn has_chunk(tree: &impl Tree, chunk_key: &[u8], chunk: &[u8]) -> Result<bool, StorageError> {
+    match tree.get(chunk_key) {
+        Ok(stored) => Ok(stored.is_some_and(|stored| stored == chunk)),
+        Err(StorageError::Io(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Lists the entry keys that begin with a prefix, whose first byte is a tag.
@@ -310,6 +326,24 @@ mod tests {
             tree.reads.set(0);
             values.commit(&tree, &batch_of("other", 2, writes)).expect("it commits");
             assert_eq!(tree.reads.get(), lookups, "{writes:?}");
+        }
+    }
+
+    #[test]
+    fn chunks_are_compared_until_several_in_a_row_have_changed() {
+        const CHUNKS: usize = 16;
+        let chunk_bytes = Format::SLED.chunk_bytes;
+        for (changed, compared) in [(&[0, 1, 3, 4, 15][..], CHUNKS), (&[0, 2, 3, 4], 5)] {
+            let mut value = vec![1; CHUNKS * chunk_bytes];
+            let (tree, values) = tree_with(value.len());
+            changed.iter().for_each(|number| value[number * chunk_bytes] = 2);
+            let mut batch = Batch::new();
+            batch.write("k".into(), Some(value.clone().into()));
+
+            tree.reads.set(0);
+            values.commit(&tree, &batch).expect("it commits");
+            assert_eq!(tree.reads.get(), 1 + compared, "the head, and chunks: {changed:?}");
+            assert!(values.read(&tree, b"k").expect("it is intact") == Some(value.into()));
         }
     }
 
