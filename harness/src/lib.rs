@@ -21,4 +21,3 @@ mod run_dir;
 pub mod runner;
 pub mod runtime;
 mod stall;
-mod words;

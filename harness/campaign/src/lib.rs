@@ -15,4 +15,5 @@ pub mod fault;
 pub mod history;
 pub mod progress;
 pub mod schedule;
+pub mod words;
 pub mod workload;

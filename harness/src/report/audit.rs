@@ -3,6 +3,7 @@
 use cartwheel_campaign::{
     audit::{Audit, Shortfall},
     fault::NodeNumber,
+    words::{counted, listed, percent, seconds, thousands},
 };
 
 use super::{
@@ -11,7 +12,6 @@ use super::{
     story::{MAX_PER_CLASS, Story},
     timeline::{Anchor, Finding},
 };
-use crate::words::{counted, listed, percent, seconds, thousands};
 
 /// The class of the audit's stories.
 pub(super) const CLASS: &str = "disk audit";

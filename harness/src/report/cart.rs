@@ -1,6 +1,9 @@
 //! The report's view of the cart checker: its properties, stories and statistics.
 
-use cartwheel_campaign::driver::AdditionTraces;
+use cartwheel_campaign::{
+    driver::AdditionTraces,
+    words::{counted, thousands},
+};
 use cartwheel_checker::{cart, writable::Writable};
 
 use super::{
@@ -10,7 +13,6 @@ use super::{
     property::{self, Property},
     timeline::Model,
 };
-use crate::words::{counted, thousands};
 
 impl Explained for cart::Results {
     const MODEL: Model = Model::Carts;

@@ -1,6 +1,9 @@
 //! The report's view of the `cas-register` checker: its property, stories and statistics.
 
-use cartwheel_campaign::driver::AdditionTraces;
+use cartwheel_campaign::{
+    driver::AdditionTraces,
+    words::{counted, listed, seconds, thousands},
+};
 use cartwheel_checker::{
     Value,
     cas_register::{self, Operation, Outcome, Request, Violation},
@@ -15,7 +18,6 @@ use super::{
     svg::lanes,
     timeline::{Anchor, Finding, Model},
 };
-use crate::words::{counted, listed, seconds, thousands};
 
 /// The class of a violation of linearizability.
 const CLASS: &str = "violation";

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use cartwheel_campaign::driver::AdditionTraces;
+use cartwheel_campaign::{driver::AdditionTraces, words::listed};
 use cartwheel_checker::{
     EventType,
     cart::{self, Anomaly, Class, Diverged},
@@ -18,7 +18,6 @@ use super::{
     story::{DIVERGED, FAILED_WRITE, MAX_PER_CLASS, Sources, class_name},
     timeline::{Anchor, Finding, Proof},
 };
-use crate::words::listed;
 
 /// The operations among which a class of anomalies is compared with the rest.
 #[derive(Clone, Copy)]

@@ -8,6 +8,7 @@ use std::{
 use cartwheel_campaign::{
     driver::{AdditionTraces, Judged, Record, Required},
     history::{file, read_events},
+    words::counted,
     workload::Workload,
 };
 use cartwheel_checker::{ReadError, Value, Verdict, cart, cas_register, duplicates, set, set_full};
@@ -21,7 +22,6 @@ use super::{
     summary::{Summary, availability, list},
     timeline::{Anchor, Finding, Model, Proof},
 };
-use crate::words::counted;
 
 /// Selects a checker.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cartwheel_campaign::driver::{Check, Results};
 use cartwheel_checker::Verdict;
-use cartwheel_text::printable;
+use cartwheel_text::{mask_credentials, printable};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::{
@@ -13,7 +13,6 @@ use super::{
     property::{Property, Status},
     summary::Summary,
 };
-use crate::words::mask_credentials;
 
 /// Renders the results of one campaign.
 pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow::Result<String> {

@@ -1,9 +1,8 @@
 //! The summary in Markdown, for the job summaries of CI servers.
 
-use cartwheel_text::printable;
+use cartwheel_text::{mask_credentials, printable};
 
 use super::summary::Summary;
-use crate::words::mask_credentials;
 
 /// Renders the verdict, the properties, their explanations and the facts.
 pub(super) fn render(summary: &Summary) -> String {

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use cartwheel_campaign::driver::Results;
+use cartwheel_campaign::{
+    driver::Results,
+    words::{counted, millis, thousands},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     explained::{Explained, Row},
     history::History,
 };
-use crate::words::{counted, millis, thousands};
 
 /// The fewest operations that give a p99.9, so that it rests on ten of them.
 const MIN_FOR_P999: u64 = 10_000;

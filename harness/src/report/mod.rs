@@ -31,13 +31,13 @@ use std::{collections::BTreeMap, fs};
 
 use anyhow::Context as _;
 use cartwheel_campaign::{
-    driver::Results, fault::PlatformKind, history::FaultInterval, progress::say,
+    driver::Results, fault::PlatformKind, history::FaultInterval, progress::say, words::relative,
 };
 use cartwheel_checker::Verdict;
 use serde::Serialize;
 
 use self::{explained::Finished, history::History, statistics::Statistics};
-use crate::{cluster::process::Host, run_dir::RunDir, words::relative};
+use crate::run_dir::RunDir;
 pub(crate) use explained::Explained;
 pub(crate) use failure::Failure;
 pub use file::{Checked, Checker, check_file};
@@ -65,15 +65,15 @@ struct ResultsFile<'a, C> {
 /// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
 /// which contains its history, and `failure.json` if it is invalid. The summary is printed first,
 /// and the large files come last. `flags` are those that repeat the campaign with another schedule.
-/// `notices` are the remarks on the campaign that have already been printed. The secrets of
-/// `hosts` are masked in the logs that the page embeds.
+/// `notices` are the remarks on the campaign that have already been printed. The `secrets`
+/// are masked in the logs that the page embeds.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.
 pub(crate) fn write(
     dir: &RunDir,
     results: &Results<impl Explained>,
-    (platform, hosts): (PlatformKind, &[Host]),
+    (platform, secrets): (PlatformKind, &[String]),
     flags: Vec<String>,
     faults: &[FaultInterval],
     notices: &[String],
@@ -99,7 +99,7 @@ pub(crate) fn write(
     let file = ResultsFile { results, statistics: &statistics, measurements, undecided, fsync };
     dir.write_json("results.json", &file)?;
     dir.write(page::STYLE_FILE, page::STYLE)?;
-    dir.write("report.html", &page::of_campaign(&campaign, &summary, notices, hosts)?)
+    dir.write("report.html", &page::of_campaign(&campaign, &summary, notices, secrets)?)
 }
 
 /// Deletes a file or a directory of a campaign, and the links to it in the page beside it.

@@ -1,6 +1,9 @@
 //! The report's view of the required monitors: a property for each, and its violations.
 
-use cartwheel_campaign::driver::{MonitorViolation, Monitored};
+use cartwheel_campaign::{
+    driver::{MonitorViolation, Monitored},
+    words::counted,
+};
 
 use super::{
     explained::Diagnosis,
@@ -10,7 +13,6 @@ use super::{
     story::{MAX_PER_CLASS, MONITOR, Sources},
     timeline::{Anchor, Finding, Proof},
 };
-use crate::words::counted;
 
 pub(super) fn property(found: &Monitored, is_conclusive: bool) -> Property {
     let claim = found.guarantee.name();

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cartwheel_campaign::words::{seconds, thousands};
+
 use super::history::{
     Operation,
     faults::{Fault, Faults},
 };
-use crate::words::{seconds, thousands};
 
 const SECOND_NS: i64 = 1_000_000_000;
 /// The number of other operations that is enough to estimate their shares.

@@ -2,10 +2,10 @@
 //!
 //! A property gets a tick only if the history is conclusive and exercised it at least once.
 
+use cartwheel_campaign::words::{counted, thousands};
 use cartwheel_checker::{Verdict, cart, set_full, writable::Writable};
 
 use super::history::History;
-use crate::words::{counted, thousands};
 
 /// One property, and what the checker found.
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 
 use cartwheel_campaign::{
     driver::{Judged, SlaResults, WriteGapResults},
+    words::{counted, millis, percent, seconds, thousands},
     workload::VersionCounts,
 };
 use cartwheel_checker::{Verdict, writable::ClientKind};
@@ -12,7 +13,6 @@ use super::{
     history::{History, aggregates::Latencies, staleness::Reads},
     property::{Property, Status},
 };
-use crate::words::{counted, millis, percent, seconds, thousands};
 
 /// The object `statistics` of `results.json`. It has the same keys for every workload; a figure
 /// that was not measured is `null`. Fractions are from 0 to 1, and final reads are left out.

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use cartwheel_campaign::driver::{MonitorViolation, TraceStep};
+use cartwheel_campaign::{
+    driver::{MonitorViolation, TraceStep},
+    words::{counted, listed, seconds},
+};
 use cartwheel_checker::{
     EventType, Value,
     cart::{Anomaly, Class, Diverged},
@@ -20,7 +23,6 @@ use super::{
     pattern::Pattern,
     timeline::Anchor,
 };
-use crate::words::{counted, listed, seconds};
 
 /// The classes of anomalies that the cart checker's [`Class`] lacks.
 pub(super) const DIVERGED: &str = "diverged";

@@ -11,9 +11,10 @@ use cartwheel_campaign::{
     driver::{AdditionTraces, Check, Cutovers, Ending, Judged, LOW_DISK, Results},
     fault::{Nemesis, PlatformKind},
     progress::say_styled,
+    words::{counted, listed, millis, percent, seconds, thousands, wrap},
 };
 use cartwheel_checker::{Verdict, writable::Writable};
-use cartwheel_text::one_line;
+use cartwheel_text::{mask_credentials, one_line};
 
 use super::{
     audit, count_faults,
@@ -24,7 +25,6 @@ use super::{
     statistics::{self, Statistics},
     story::Story,
 };
-use crate::words::{counted, listed, mask_credentials, millis, percent, seconds, thousands, wrap};
 
 /// The maximum number of lines of an explanation without `--verbose`.
 pub(super) const MAX_LINES: usize = 5;

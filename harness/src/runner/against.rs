@@ -16,6 +16,7 @@ use cartwheel_campaign::{
     driver::{Against, CampaignPlan, PROBE_CART, Setup, Totals},
     progress::say,
     schedule::{Planned, Schedule},
+    words::counted,
     workload::{ATOMIC_BUCKET, Workload},
 };
 use cartwheel_checker::Verdict;
@@ -29,10 +30,7 @@ use super::{
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
 };
-use crate::{
-    cluster::running::{Commands, RunningCluster, built_in_bucket},
-    words::counted,
-};
+use crate::cluster::running::{Commands, RunningCluster, built_in_bucket};
 
 /// The script in `--store` that heals the active fault.
 const HEAL_SCRIPT: &str = "heal.sh";

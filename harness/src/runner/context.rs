@@ -8,6 +8,7 @@ use std::{cell::RefCell, path::Path};
 use cartwheel_campaign::{
     driver::{CampaignPlan, Stop, Totals},
     progress::say,
+    words::{counted, relative},
 };
 use cartwheel_checker::Verdict;
 
@@ -18,7 +19,6 @@ use super::{
 use crate::{
     report::brief,
     run_dir::{self, LATEST, RunDir},
-    words::{counted, relative},
 };
 
 /// A file that takes up disk space until the reports need it.

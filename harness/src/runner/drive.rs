@@ -7,15 +7,12 @@ use cartwheel_campaign::{
     driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Phase, Run},
     history::Recorder,
     progress::{Progress, say},
+    words::{counted, relative},
     workload::Workload,
 };
 
 use super::context::RunContext;
-use crate::{
-    log_times::Capture,
-    stall,
-    words::{counted, relative},
-};
+use crate::{log_times::Capture, stall};
 
 /// The time between two updates of the progress.
 const SHOW_EVERY: Duration = Duration::from_millis(200);

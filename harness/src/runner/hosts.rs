@@ -6,11 +6,12 @@ use anyhow::Context as _;
 use cartwheel_campaign::{
     driver::{Stop, Totals},
     progress::say,
+    words::counted,
 };
 use cartwheel_checker::Verdict;
 
 use super::args::{BadArguments, CampaignSpec};
-use crate::{cluster::process::Leases, words::counted};
+use crate::cluster::process::Leases;
 
 /// Runs a campaign while it holds the leases on its hosts, if it has any, and copies `binary` to
 /// them. A valid campaign fails if a host does not confirm its cleanup.

@@ -9,6 +9,7 @@ use cartwheel_campaign::{
     fault::NodeNumber,
     history::{FaultInterval, Recorder},
     progress::say,
+    words::relative,
 };
 use cartwheel_checker::{Value, Verdict, cart, cas_register};
 
@@ -22,7 +23,6 @@ use crate::{
     cluster::process::{Hosts, NetworkReport},
     report::{self, Explained, brief},
     run_dir::RunDir,
-    words::relative,
 };
 
 /// The name of the history file.
@@ -140,11 +140,11 @@ fn publish<C: Explained>(
     let counters = seen.network.as_ref().and_then(network::describe);
     let mut notices = seen.notices.clone();
     notices.extend([spec.rate_notice(), spec.http_notice(), counters].into_iter().flatten());
-    let hosts = spec.platform.hosts().map(Hosts::to_vec).unwrap_or_default();
+    let secrets = spec.platform.hosts().map(Hosts::secrets).unwrap_or_default();
     report::write(
         dir,
         &results,
-        (spec.platform.kind(), &hosts),
+        (spec.platform.kind(), &secrets),
         spec.flags_beside_schedule(),
         faults,
         &notices,

@@ -1,8 +1,8 @@
 //! The results of a kernel network: rule counters as evidence.
 
-use cartwheel_campaign::{driver::Run, history::FaultInterval};
+use cartwheel_campaign::{driver::Run, history::FaultInterval, words::counted};
 
-use crate::{cluster::process::NetworkReport, words::counted};
+use crate::cluster::process::NetworkReport;
 
 /// Removes the faults whose rules matched no packet from the counts and from `intervals`. If no
 /// fault of a nemesis is left, the verdict is unknown.

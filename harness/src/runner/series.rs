@@ -6,7 +6,11 @@
 use std::{fs, ops::Range};
 
 use anyhow::Context as _;
-use cartwheel_campaign::{driver::Totals, progress::say};
+use cartwheel_campaign::{
+    driver::Totals,
+    progress::say,
+    words::{counted, relative},
+};
 use cartwheel_checker::Verdict;
 use cartwheel_scenarios::SeedRange;
 use quick_junit::{Report, TestSuite};
@@ -21,7 +25,6 @@ use crate::{
     report::{FSYNC, brief, junit, markdown, prune},
     run_dir::RunDir,
     runtime,
-    words::{counted, relative},
 };
 
 /// What the reports of a series say about one campaign.

@@ -10,6 +10,7 @@ use cartwheel_campaign::{
     driver::{CampaignPlan, FinalPhase, Run, Setup, Totals},
     fault::Nemesis,
     progress::say,
+    words::{counted, listed},
     workload::Mix,
 };
 use cartwheel_checker::Verdict;
@@ -20,12 +21,9 @@ use super::{
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
 };
-use crate::{
-    cluster::{
-        process::{Disk, DiskKind},
-        third_party::TargetCluster,
-    },
-    words::{counted, listed},
+use crate::cluster::{
+    process::{Disk, DiskKind},
+    third_party::TargetCluster,
 };
 
 impl Target {

@@ -14,8 +14,6 @@ use crate::{
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The variables that name a web proxy, which no process in our network namespaces can reach.
 const PROXY_VARIABLES: [&str; 4] = ["http_proxy", "https_proxy", "all_proxy", "grpc_proxy"];
-/// What stands for a secret, such as an argument of a prefix, in a message.
-pub(crate) const MASK: &str = "***";
 
 /// A place to run commands, given as a command prefix. The default is the harness's own
 /// environment.
@@ -79,6 +77,11 @@ impl Host {
 
     /// Masks the arguments of the prefix in its own error output, which may repeat them.
     pub(crate) fn mask(&self, output: &str) -> String {
+        cartwheel_text::mask_secrets(output, &self.secrets())
+    }
+
+    /// Returns the parts of the prefix that may be a password.
+    pub(super) fn secrets(&self) -> Vec<String> {
         // A secret may be a part of an argument, as in `PW=secret` and `-psecret`, and a message
         // may escape its quotes and backslashes.
         let is_separator = |it: char| it.is_whitespace() || "'\"=\\".contains(it);
@@ -87,27 +90,7 @@ impl Host {
             let value = part.strip_prefix('-').and_then(|flag| flag.get(1..));
             [part, value.filter(|_| !part.starts_with("--")).unwrap_or_default()]
         });
-        let mut masked = vec![false; output.len()];
-        for argument in arguments.filter(|argument| !argument.is_empty()) {
-            for (start, _) in output.match_indices(argument) {
-                let end = start + argument.len();
-                let is_inside_word = output[..start].ends_with(char::is_alphanumeric)
-                    || output[end..].starts_with(char::is_alphanumeric);
-                if !is_inside_word {
-                    masked[start..end].fill(true);
-                }
-            }
-        }
-
-        let mut shown = String::new();
-        for (at, character) in output.char_indices() {
-            if !masked[at] {
-                shown.push(character);
-            } else if !shown.ends_with(MASK) {
-                shown += MASK;
-            }
-        }
-        shown
+        arguments.map(str::to_owned).collect()
     }
 }
 

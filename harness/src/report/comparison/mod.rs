@@ -8,7 +8,10 @@ use std::{
     path::PathBuf,
 };
 
-use cartwheel_campaign::progress::say;
+use cartwheel_campaign::{
+    progress::say,
+    words::{counted, listed, relative},
+};
 use cartwheel_checker::Verdict;
 use serde::Serialize;
 
@@ -17,10 +20,7 @@ use super::{
     Measurements,
     page::{STYLE, STYLE_FILE},
 };
-use crate::{
-    run_dir::RunDir,
-    words::{counted, listed, relative},
-};
+use crate::run_dir::RunDir;
 
 /// The contents of `results.json`.
 #[derive(Debug, Serialize)]

@@ -2,16 +2,15 @@
 
 use std::fmt::Write as _;
 
+use cartwheel_campaign::words::escape;
+
 use super::{
     Curve, Report, Setting,
     table::{Column, MEDIAN, P99, STALE, Table},
 };
-use crate::{
-    report::{
-        page::{STYLE, STYLE_FILE},
-        svg::plot::{Plot, Scale, Series},
-    },
-    words::escape,
+use crate::report::{
+    page::{STYLE, STYLE_FILE},
+    svg::plot::{Plot, Scale, Series},
 };
 
 pub(super) fn render(report: &Report, table: &Table) -> String {

@@ -6,11 +6,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_campaign::driver::FIRST_BURST_PROCESS;
+use cartwheel_campaign::{driver::FIRST_BURST_PROCESS, words::percent};
 use cartwheel_checker::writable::ClientKind;
 
 use super::Operation;
-use crate::words::percent;
 
 /// The availability of a history's reads and writes, without bursts and final reads.
 #[derive(Debug, Default)]

@@ -8,14 +8,15 @@ use std::{
     sync::OnceLock,
 };
 
-use cartwheel_campaign::fault::NodeNumber;
+use cartwheel_campaign::{
+    fault::NodeNumber,
+    words::{counted, listed},
+};
 use cartwheel_checker::{
     Event, Value,
     cart::DESTROY_DISKS,
     writable::pairing::{Pairing, is_fault_event},
 };
-
-use crate::words::{counted, listed};
 
 /// The maximum number of nodes by which a side of a partition is named.
 const MAX_LISTED: usize = 6;

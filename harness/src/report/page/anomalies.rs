@@ -3,14 +3,13 @@
 
 use std::fmt::Write as _;
 
-use crate::{
-    report::{
-        explained::Diagnosis,
-        story::Story,
-        svg::diagram,
-        timeline::{Anchor, Anomaly},
-    },
-    words::{escape, thousands},
+use cartwheel_campaign::words::{escape, thousands};
+
+use crate::report::{
+    explained::Diagnosis,
+    story::Story,
+    svg::diagram,
+    timeline::{Anchor, Anomaly},
 };
 
 /// The maximum number of anomalies with which their list is unfolded.

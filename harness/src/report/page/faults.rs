@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
-use crate::{
-    report::timeline::{Fault, Timeline},
-    words::{escape, thousands},
-};
+use cartwheel_campaign::words::{escape, thousands};
+
+use crate::report::timeline::{Fault, Timeline};
 
 /// Renders the folded list; nothing if there were no faults.
 pub(super) fn render(timeline: &Timeline) -> String {

@@ -5,7 +5,10 @@
 mod anomalies;
 mod faults;
 
-use cartwheel_campaign::driver::Judged;
+use cartwheel_campaign::{
+    driver::Judged,
+    words::{escape, millis, thousands},
+};
 
 use super::{
     audit,
@@ -16,11 +19,7 @@ use super::{
     svg::chart::Charts,
     timeline::{Model, Timeline},
 };
-use crate::{
-    cluster::process::Host,
-    log_times::log_names,
-    words::{escape, millis, thousands},
-};
+use crate::log_times::log_names;
 
 pub(super) const STYLE: &str = include_str!("style.css");
 /// A copy of [`STYLE`] beside a campaign's page, for servers that forbid inline styles, as Jenkins
@@ -42,7 +41,7 @@ struct Parts {
 }
 
 /// Renders the page of a campaign. `notices` are the remarks that the terminal showed before the
-/// summary. The secrets of `hosts` are masked in the logs.
+/// summary. The `secrets` are masked in the logs.
 ///
 /// # Errors
 /// The timeline cannot be serialized, which would be a bug.
@@ -50,7 +49,7 @@ pub(super) fn of_campaign<C: Explained>(
     campaign: &Finished<'_, C>,
     summary: &Summary,
     notices: &[String],
-    hosts: &[Host],
+    secrets: &[String],
 ) -> anyhow::Result<String> {
     let Finished { results, faults, history, .. } = *campaign;
     let mut anomalies = summary.diagnosis.times_ns.clone();
@@ -67,7 +66,7 @@ pub(super) fn of_campaign<C: Explained>(
         details: details(campaign, &log_names(&history.logs_dir()).unwrap_or_default()),
     };
     let timeline =
-        Timeline::new(history, C::MODEL, &summary.diagnosis.findings, Some(faults), hosts);
+        Timeline::new(history, C::MODEL, &summary.diagnosis.findings, Some(faults), secrets);
     render(summary, history, &timeline, &parts)
 }
 

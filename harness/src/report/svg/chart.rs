@@ -12,12 +12,10 @@ use std::{
 use cartwheel_campaign::{
     fault::{Fault, NodeNumber},
     history::FaultInterval,
-};
-
-use crate::{
-    report::history::{History, aggregates::Column},
     words::{escape, thousands},
 };
+
+use crate::report::history::{History, aggregates::Column};
 
 const WIDTH: f64 = 1_000.0;
 /// The height of the throughput and latency charts.

@@ -5,11 +5,10 @@
 
 use std::fmt::Write as _;
 
+use cartwheel_campaign::words::{counted, escape, seconds};
+
 use super::chart::legend;
-use crate::{
-    report::story::{Role, Step},
-    words::{counted, escape, seconds},
-};
+use crate::report::story::{Role, Step};
 
 /// The width of the shortest bar, in percent of the axis.
 const MIN_BAR: f64 = 1.5;

@@ -6,10 +6,10 @@
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
+use cartwheel_campaign::words::{escape, seconds};
 use cartwheel_checker::cas_register::Moment;
 
 use super::chart::legend;
-use crate::words::{escape, seconds};
 
 /// The width of the picture, unless its labels need more.
 const MIN_WIDTH: f64 = 270.0;

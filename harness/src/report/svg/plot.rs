@@ -3,8 +3,9 @@
 
 use std::fmt::Write as _;
 
+use cartwheel_campaign::words::escape;
+
 use super::chart::round_step;
-use crate::words::escape;
 
 const WIDTH: f64 = 340.0;
 const HEIGHT: f64 = 260.0;

@@ -607,7 +607,7 @@ fn the_page_shows_every_row_of_the_terminal_but_its_own_path() {
     for line in &lines[1 + summary.properties.len()..] {
         let (label, text) = line.trim().split_once("  ").expect("a label and a text");
         let is_shown = page.contains(&format!("<th>{label}</th>"))
-            && page.contains(&format!(">{}<", crate::words::escape(text.trim())));
+            && page.contains(&format!(">{}<", cartwheel_campaign::words::escape(text.trim())));
         assert_eq!(is_shown, label != "report", "{line}");
         labels.push(label);
     }

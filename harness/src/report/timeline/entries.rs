@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cartwheel_campaign::words::counted;
 use cartwheel_checker::{
     Event, EventType, Process, Value,
     cart::{CartValue, Item},
@@ -9,10 +10,7 @@ use cartwheel_checker::{
 };
 
 use super::excerpt;
-use crate::{
-    report::history::{History, faults::Faults},
-    words::counted,
-};
+use crate::report::history::{History, faults::Faults};
 
 /// What the operations of a history act on. The events alone do not say: `["a", null]` may begin a
 /// read of a cart or of a register.

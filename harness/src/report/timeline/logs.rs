@@ -11,7 +11,6 @@ use super::{
     nearest::{Focus, Nearest},
 };
 use crate::{
-    cluster::process::Host,
     log_times::{self, EARLIER_NS, LogTimes, log_names},
     report::history::History,
 };
@@ -44,8 +43,8 @@ pub(super) struct Log {
 }
 
 impl Logs {
-    /// Reads the logs that a campaign keeps beside its history, and masks the secrets of `hosts`.
-    pub(super) fn read(history: &History, focus: &Focus, hosts: &[Host]) -> Self {
+    /// Reads the logs that a campaign keeps beside its history, and masks the `secrets`.
+    pub(super) fn read(history: &History, focus: &Focus, secrets: &[String]) -> Self {
         let mut logs = Self::default();
         let Some(origin) = &history.origin else { return logs };
         let dir = history.logs_dir();
@@ -64,8 +63,7 @@ impl Logs {
             let scanned = times.scan(name, |time_ns, line| {
                 if time_ns != EARLIER_NS && !line.is_empty() {
                     line_count += 1;
-                    let text =
-                        excerpt(&hosts.iter().fold(line.to_owned(), |it, host| host.mask(&it)));
+                    let text = excerpt(&cartwheel_text::mask_secrets(line, secrets));
                     let weight = text.len() + LINE_OVERHEAD;
                     nearest.push((time_ns, text), focus.distance(time_ns, time_ns), weight);
                 }

@@ -31,11 +31,10 @@ pub(crate) use self::{
     entries::Model,
     faults::Fault,
 };
+use cartwheel_campaign::words::seconds;
+use cartwheel_text::mask_credentials;
+
 use super::history::History;
-use crate::{
-    cluster::process::Host,
-    words::{mask_credentials, seconds},
-};
 
 /// The maximum number of anomalies that a page lists.
 const MAX_ANOMALIES: usize = 10_000;
@@ -65,13 +64,13 @@ pub(super) struct Timeline {
 impl Timeline {
     /// Selects the data of a history and of the logs beside it. A campaign knows which `intervals`
     /// of faults took effect; without them, the faults are those of the nemesis's events. The
-    /// secrets of its `hosts` are masked in the logs.
+    /// `secrets` are masked in the logs.
     pub(super) fn new(
         history: &History,
         model: Model,
         findings: &[Finding],
         intervals: Option<&[FaultInterval]>,
-        hosts: &[Host],
+        secrets: &[String],
     ) -> Self {
         let has_times = history.has_times();
         let mut locator = Locator::new(&findings[..findings.len().min(MAX_ANOMALIES)]);
@@ -89,7 +88,7 @@ impl Timeline {
         };
         let fault_count = faults.len();
         let faults = faults::select(faults, &focus);
-        let logs = Logs::read(history, &focus, hosts);
+        let logs = Logs::read(history, &focus, secrets);
 
         let mut nodes = census.nodes.clone();
         nodes.extend(faults.iter().flat_map(Fault::all_nodes).cloned());

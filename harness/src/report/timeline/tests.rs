@@ -137,10 +137,8 @@ fn only_the_readable_output_of_nodes_is_embedded_and_without_passwords() {
     let path = dir.path().join("history.jsonl");
     fs::copy(write_history(&events([])), &path).expect("a history");
     let history = History::read(&path, &[]).expect("a history");
-    let prefix = ["sshpass", "-phunter2"].map(str::to_owned).into();
-    let host = Host::remote(String::new(), prefix, String::new());
 
-    let logs = Timeline::new(&history, Model::Set, &[], None, &[host]).logs;
+    let logs = Timeline::new(&history, Model::Set, &[], None, &["hunter2".to_owned()]).logs;
     let [log] = &logs.files[..] else { panic!("not one log") };
     assert_eq!(log.lines, [(1, "at redis://***@n2:6379 via ***".to_owned())]);
     assert_eq!(logs.unreadable, ["n2.log"]);

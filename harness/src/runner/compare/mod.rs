@@ -27,6 +27,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 
 pub use self::args::CompareArgs;
+use cartwheel_campaign::words::counted;
+
 use super::{
     args::{BadArguments, CampaignSpec},
     child,
@@ -40,7 +42,6 @@ use crate::{
     },
     run_dir::{self, LATEST, RunDir},
     runtime,
-    words::counted,
 };
 
 /// The settings to compare, whose flags have been checked.

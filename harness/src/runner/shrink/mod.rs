@@ -14,7 +14,12 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use cartwheel_campaign::{driver::Stop, progress::say, schedule::Schedule};
+use cartwheel_campaign::{
+    driver::Stop,
+    progress::say,
+    schedule::Schedule,
+    words::{counted, relative},
+};
 use cartwheel_checker::Verdict;
 use tokio::runtime::Runtime;
 
@@ -23,11 +28,7 @@ use super::{
     child,
     outcome::{BAD_ARGUMENTS, Outcome},
 };
-use crate::{
-    report::Failure,
-    runtime,
-    words::{counted, relative},
-};
+use crate::{report::Failure, runtime};
 
 /// How often the smallest schedule runs, including the run that found it.
 const RUNS_OF_SMALLEST: usize = 3;

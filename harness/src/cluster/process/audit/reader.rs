@@ -15,10 +15,11 @@ use std::{
 use cartwheel_campaign::{
     audit::{Audit, Judge, Moment, Store},
     fault::NodeNumber,
+    words::relative,
 };
 use cartwheel_protocol::object::Object;
 
-use crate::{cluster::process::faults::erase, runtime, stall, words::relative};
+use crate::{cluster::process::faults::erase, runtime, stall};
 
 /// No snapshot is taken while the unread ones have this many bytes.
 const MAX_UNREAD_BYTES: u64 = 256 << 20;

@@ -49,9 +49,9 @@ impl Hosts {
         Self::parse(&cartwheel_text::read_toml(path)?)
     }
 
-    /// Returns the hosts without their addresses.
-    pub(crate) fn to_vec(&self) -> Vec<Host> {
-        self.0.iter().map(|(host, _)| host.clone()).collect()
+    /// Returns the parts of the hosts' prefixes that may be a password.
+    pub(crate) fn secrets(&self) -> Vec<String> {
+        self.0.iter().flat_map(|(host, _)| host.secrets()).collect()
     }
 
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
@@ -131,6 +131,7 @@ mod tests {
         assert_eq!(host.directory(), Some("/var/tmp/cartwheel-campaign-192.0.2.2"));
         assert_eq!(address.to_string(), "192.0.2.2:9");
         assert_eq!(hosts.count(), 2);
+        assert!(["n1", "n2"].iter().all(|part| hosts.secrets().iter().any(|it| it == part)));
     }
 
     #[test]

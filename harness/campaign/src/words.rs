@@ -5,10 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::cluster::process::MASK;
+use cartwheel_text::mask_credentials;
 
 /// Formats a number with thousands separators: `8,206`.
-pub(crate) fn thousands(number: u64) -> String {
+pub fn thousands(number: u64) -> String {
     match number / 1_000 {
         0 => number.to_string(),
         high => format!("{},{:03}", thousands(high), number % 1_000),
@@ -16,12 +16,12 @@ pub(crate) fn thousands(number: u64) -> String {
 }
 
 /// Formats a number and a noun with a regular plural: `1 read`, `8,206 reads`.
-pub(crate) fn counted(number: u64, noun: &str) -> String {
+pub fn counted(number: u64, noun: &str) -> String {
     cartwheel_args::counted(thousands(number), noun)
 }
 
 /// Lists names in a sentence: `n1, n2 and n3`.
-pub(crate) fn listed(names: &[impl Borrow<str>], conjunction: &str) -> String {
+pub fn listed(names: &[impl Borrow<str>], conjunction: &str) -> String {
     match names {
         [first @ .., last] if !first.is_empty() => {
             format!("{} {conjunction} {}", first.join(", "), last.borrow())
@@ -31,17 +31,17 @@ pub(crate) fn listed(names: &[impl Borrow<str>], conjunction: &str) -> String {
 }
 
 /// Formats a latency in milliseconds: `0.8 ms`, `45 ms`, `1,204 ms`.
-pub(crate) fn millis(ms: f64) -> String {
+pub fn millis(ms: f64) -> String {
     if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{} ms", thousands(ms.round() as u64)) }
 }
 
 /// Formats a time of the history, in nanoseconds: `1.234 s`.
-pub(crate) fn seconds(time_ns: i64) -> String {
+pub fn seconds(time_ns: i64) -> String {
     format!("{:.3} s", time_ns as f64 / 1e9)
 }
 
 /// Formats a share as a percentage, rounded down so that only all is `100%`.
-pub(crate) fn percent(part: u64, whole: u64) -> String {
+pub fn percent(part: u64, whole: u64) -> String {
     let hundredths = part * 10_000 / whole.max(1);
     if part == whole {
         "100%".to_owned()
@@ -51,36 +51,18 @@ pub(crate) fn percent(part: u64, whole: u64) -> String {
 }
 
 /// Returns a path relative to the working directory, if it is inside it.
-pub(crate) fn relative(path: &Path) -> PathBuf {
+pub fn relative(path: &Path) -> PathBuf {
     let here = std::env::current_dir().ok();
     here.and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path).to_owned()
 }
 
 /// Breaks a text into lines of at most `width` characters. A longer word gets its own line.
-pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
+pub fn wrap(text: &str, width: usize) -> Vec<String> {
     cartwheel_args::wrap(text.split_whitespace(), width, "")
 }
 
-/// Masks `user:password` in each `scheme://user:password@host`. Every kind of report passes its
-/// text through this, because errors, logs and faults of another store may quote such a URL.
-pub(crate) fn mask_credentials(text: &str) -> String {
-    let mut masked = String::with_capacity(text.len());
-    for word in text.split_inclusive([' ', '"', '\t', '\n']) {
-        // A password may contain `@` and `/`.
-        if let Some((scheme, rest)) = word.split_once("://")
-            && let Some((credentials, host)) = rest.rsplit_once('@')
-            && credentials.contains(':')
-        {
-            masked += &format!("{scheme}://{MASK}@{host}");
-        } else {
-            masked += word;
-        }
-    }
-    masked
-}
-
 /// Escapes a text for HTML, masks its credentials, and makes its control characters visible.
-pub(crate) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let text = cartwheel_text::printable(&mask_credentials(text));
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
