@@ -53,6 +53,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "text",
         ],
     ),
+    ("report", &["campaign", "checker", "text"]),
     ("traffic", &["campaign", "client", "environment"]),
     (
         "harness",
@@ -63,6 +64,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "client",
             "environment",
             "protocol",
+            "report",
             "scenarios",
             "simulator",
             "text",
@@ -74,7 +76,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and
 /// timed with the binary's allocator, and the core runs in the simulator's scripted clusters. Its
-/// benchmarks do not, so that they build quickly.
+/// benchmarks do not, so that they build quickly. The reports take a plan from a scenario.
 const TEST_ARROWS: &[(&str, &str)] = &[
     ("benches", "environment"),
     ("benches", "protocol"),
@@ -82,6 +84,7 @@ const TEST_ARROWS: &[(&str, &str)] = &[
     ("node", "client"),
     ("protocol", "environment"),
     ("protocol", "simulator"),
+    ("report", "scenarios"),
 ];
 
 /// The directory of the driver, which the node and the simulator share.

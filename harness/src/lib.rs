@@ -3,21 +3,17 @@
 //! A [`cluster`] is a set of `cartwheel serve` processes on this machine, and the links between
 //! them pass through a fault-injecting [proxy](cartwheel_traffic::proxy). The [`runner`] runs the
 //! workloads, nemeses and driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes
-//! a [`report`]. [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for
+//! a [report](cartwheel_report). [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for
 //! interactive use.
 //!
-//! The modules import downwards: `runner` uses `cluster` and `report`, which know neither it nor
-//! each other.
+//! `runner` uses `cluster` and the reports, which know neither it nor each other.
 
 pub mod bench;
 pub mod cluster;
 pub mod dev;
-mod log_times;
 mod options;
 mod orphans;
 pub mod pinned;
-pub mod report;
-mod run_dir;
 pub mod runner;
 pub mod runtime;
 mod stall;

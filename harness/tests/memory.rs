@@ -10,10 +10,8 @@ use std::{
 };
 
 use cartwheel_checker::{Verdict, read_history, write_edn};
-use cartwheel_harness::{
-    report::check_file,
-    runner::{self, CampaignArgs},
-};
+use cartwheel_harness::runner::{self, CampaignArgs};
+use cartwheel_report::check_file;
 use clap::{Args as _, Command, FromArgMatches as _};
 
 static ALLOCATED: AtomicUsize = AtomicUsize::new(0);

@@ -11,14 +11,14 @@ use cartwheel_campaign::{
     words::{counted, relative},
 };
 use cartwheel_checker::Verdict;
+use cartwheel_report::{
+    brief,
+    run_dir::{self, LATEST, RunDir},
+};
 
 use super::{
     args::{CampaignArgs, CampaignSpec},
     outcome::Outcome,
-};
-use crate::{
-    report::brief,
-    run_dir::{self, LATEST, RunDir},
 };
 
 /// A file that takes up disk space until the reports need it.

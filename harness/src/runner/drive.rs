@@ -10,9 +10,10 @@ use cartwheel_campaign::{
     words::{counted, relative},
     workload::Workload,
 };
+use cartwheel_report::log_times::Capture;
 
 use super::context::RunContext;
-use crate::{log_times::Capture, stall};
+use crate::stall;
 
 /// The time between two updates of the progress.
 const SHOW_EVERY: Duration = Duration::from_millis(200);

@@ -12,6 +12,7 @@ use cartwheel_campaign::{
     words::relative,
 };
 use cartwheel_checker::{Value, Verdict, cart, cas_register};
+use cartwheel_report::{Explained, brief, run_dir::RunDir};
 
 use super::{
     args::CampaignSpec,
@@ -19,11 +20,7 @@ use super::{
     key_traces::{self, KeyTraces},
     network,
 };
-use crate::{
-    cluster::process::{Hosts, NetworkReport},
-    report::{self, Explained, brief},
-    run_dir::RunDir,
-};
+use crate::cluster::process::{Hosts, NetworkReport};
 
 /// The name of the history file.
 pub(super) const HISTORY: &str = "history.jsonl";
@@ -79,7 +76,7 @@ pub(super) fn check_history(
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
     ending.killed_nodes = seen.killed_nodes.clone();
-    ending.observed_faults = Some(report::count_faults(&faults));
+    ending.observed_faults = Some(cartwheel_report::count_faults(&faults));
     ending.is_live = !spec.platform.is_simulated();
     if ending.is_live && plan.workload.has_carts() {
         let not_run = |why: &str| Audit { not_run: Some(why.to_owned()), ..Audit::default() };
@@ -141,7 +138,7 @@ fn publish<C: Explained>(
     let mut notices = seen.notices.clone();
     notices.extend([spec.rate_notice(), spec.http_notice(), counters].into_iter().flatten());
     let secrets = spec.platform.hosts().map(Hosts::secrets).unwrap_or_default();
-    report::write(
+    cartwheel_report::write(
         dir,
         &results,
         (spec.platform.kind(), &secrets),

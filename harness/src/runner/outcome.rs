@@ -3,9 +3,10 @@
 use std::io;
 
 use cartwheel_campaign::driver::Totals;
+use cartwheel_report::run_dir::RunDir;
 
 use super::args::BadArguments;
-use crate::{run_dir::RunDir, runtime};
+use crate::runtime;
 
 /// Exit code: the verdict is unknown.
 pub(super) const UNKNOWN: u8 = 2;

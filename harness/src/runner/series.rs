@@ -12,6 +12,7 @@ use cartwheel_campaign::{
     words::{counted, relative},
 };
 use cartwheel_checker::Verdict;
+use cartwheel_report::{FSYNC, brief, junit, markdown, prune, run_dir::RunDir};
 use cartwheel_scenarios::SeedRange;
 use quick_junit::{Report, TestSuite};
 
@@ -21,11 +22,7 @@ use super::{
     judge::HISTORY,
     outcome::{BAD_ARGUMENTS, CRASHED, Outcome, UNKNOWN},
 };
-use crate::{
-    report::{FSYNC, brief, junit, markdown, prune},
-    run_dir::RunDir,
-    runtime,
-};
+use crate::runtime;
 
 /// What the reports of a series say about one campaign.
 struct Entry {

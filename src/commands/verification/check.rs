@@ -12,7 +12,7 @@ use std::{
 
 use cartwheel_campaign::{driver::Required, history::read_events};
 use cartwheel_checker::{ReadError, Value, write_edn};
-use cartwheel_harness::report::{Checker, check_file};
+use cartwheel_report::{Checker, check_file};
 
 use super::guard;
 use crate::{

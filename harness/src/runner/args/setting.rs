@@ -8,9 +8,10 @@ use cartwheel_campaign::{
     workload::Workload,
 };
 use cartwheel_protocol::{Mechanism, bucket::Spread};
+use cartwheel_report::Promise;
 
 use super::{BadArguments, CampaignSpec, Nemeses};
-use crate::{cluster::process::option_without, report::Promise};
+use crate::cluster::process::option_without;
 
 /// The flags that ask for other faults than those of the standard schedule.
 const FAULT_FLAGS: [&str; 6] =

@@ -18,13 +18,11 @@ use cartwheel_protocol::{
     key::Key,
     request::{Operation, Request, Response},
 };
+use cartwheel_report::comparison::{Curve, Freshness};
 use cartwheel_simulator::{Cluster, DiskSpeed, Network, RequestOutcome, Span};
 
 use super::Variant;
-use crate::{
-    report::comparison::{Curve, Freshness},
-    runner::simulated,
-};
+use crate::runner::simulated;
 
 /// A round trip stays below the time after which a coordinator asks a fallback.
 const NETWORK: Network =

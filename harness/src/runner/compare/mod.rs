@@ -28,21 +28,18 @@ use serde::Deserialize;
 
 pub use self::args::CompareArgs;
 use cartwheel_campaign::words::counted;
+use cartwheel_report::{
+    Failure, Measurements,
+    comparison::{Report, Run, Setting},
+    run_dir::{self, LATEST, RunDir},
+};
 
 use super::{
     args::{BadArguments, CampaignSpec},
     child,
     outcome::{BAD_ARGUMENTS, Outcome},
 };
-use crate::{
-    pinned::PinnedBinary,
-    report::{
-        Failure, Measurements,
-        comparison::{Report, Run, Setting},
-    },
-    run_dir::{self, LATEST, RunDir},
-    runtime,
-};
+use crate::{pinned::PinnedBinary, runtime};
 
 /// The settings to compare, whose flags have been checked.
 #[derive(Debug)]
@@ -221,7 +218,7 @@ impl Variant {
         // The large files of all runs would fill the disk.
         if run.verdict() == Verdict::Valid && !self.spec.args.keep_data {
             dir.remove(&format!("{own_dir}/data"))?;
-            crate::report::prune(dir, &format!("{own_dir}/nodes"))?;
+            cartwheel_report::prune(dir, &format!("{own_dir}/nodes"))?;
         }
         Ok(Some(run))
     }

@@ -8,14 +8,12 @@ use cartwheel_campaign::{
     schedule::Planned,
 };
 use cartwheel_environment::rng::Rng;
+use cartwheel_report::Promise;
 use clap::Parser;
 use uuid::Uuid;
 
 use super::*;
-use crate::{
-    report::Promise,
-    runner::{args::tests::with_store, context::RunContext, simulated},
-};
+use crate::runner::{args::tests::with_store, context::RunContext, simulated};
 
 #[derive(Debug, Parser)]
 struct Command {

@@ -21,6 +21,7 @@ use cartwheel_campaign::{
     words::{counted, relative},
 };
 use cartwheel_checker::Verdict;
+use cartwheel_report::Failure;
 use tokio::runtime::Runtime;
 
 use super::{
@@ -28,7 +29,7 @@ use super::{
     child,
     outcome::{BAD_ARGUMENTS, Outcome},
 };
-use crate::{report::Failure, runtime};
+use crate::runtime;
 
 /// How often the smallest schedule runs, including the run that found it.
 const RUNS_OF_SMALLEST: usize = 3;
