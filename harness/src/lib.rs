@@ -2,9 +2,9 @@
 //!
 //! A [`cluster`] is a set of `cartwheel serve` processes on this machine, and the links between
 //! them pass through a fault-injecting [proxy](cartwheel_traffic::proxy). The [`runner`] runs the
-//! workloads, nemeses and driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes
-//! a [report](cartwheel_report). [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for
-//! interactive use.
+//! workloads, nemeses and executor of [`cartwheel_campaign`] against it, as Jepsen would, and
+//! writes a [report](cartwheel_report). [`mod@bench`] measures such a cluster, and [`dev`] keeps
+//! one running for interactive use.
 //!
 //! `runner` uses `cluster` and the reports, which know neither it nor each other.
 

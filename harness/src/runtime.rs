@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::executor::Stop;
 use futures::{FutureExt as _, future::select_all};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_campaign::{cluster_api::Cluster, driver::LOW_DISK, history::Recorder};
+use cartwheel_campaign::{cluster_api::Cluster, executor::LOW_DISK, history::Recorder};
 use cartwheel_checker::writable::Stall;
 use rustix::{
     fs::{StatVfs, statvfs},

@@ -1,7 +1,7 @@
 //! Conventions shared by all flags and configuration options.
 //!
 //! Durations and sizes always carry a unit (`500ms`, `90s`, `512MiB`), and a mistyped name gets a
-//! suggestion. The node, the campaign driver and the command all parse user input, and have no
+//! suggestion. The node, the campaigns and the command all parse user input, and have no
 //! other crate in common. The programs that reply to it also share [`counted`] and [`wrap`].
 
 use std::{fmt::Display, time::Duration};

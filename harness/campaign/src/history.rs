@@ -48,7 +48,7 @@ pub fn origin(event: &Event) -> Option<&str> {
     if event.f == ORIGIN && event.process == Process::harness() { event.value.name() } else { None }
 }
 
-/// Records the history and keeps the summary that the driver needs. Shared by all clients.
+/// Records the history and keeps the summary that the executor needs. Shared by all clients.
 #[derive(Debug)]
 pub struct Recorder {
     log: Mutex<Log>,

@@ -1,7 +1,7 @@
-//! Jepsen-style campaigns: one workload, one set of nemeses and one driver for real and simulated
+//! Jepsen-style campaigns: one workload, one set of nemeses and one executor for real and simulated
 //! clusters.
 //!
-//! The [`driver`] runs a [`workload`] through the [`cluster_api`] while it injects a seeded
+//! The [`executor`] runs a [`workload`] through the [`cluster_api`] while it injects a seeded
 //! [`schedule`] of [`fault`]s. It then heals the cluster, waits for the replicas to converge and
 //! reads every cart, so that the checker can verify the recorded [`history`].
 //!
@@ -10,7 +10,7 @@
 
 pub mod audit;
 pub mod cluster_api;
-pub mod driver;
+pub mod executor;
 pub mod fault;
 pub mod history;
 pub mod progress;

@@ -1,6 +1,6 @@
 //! Brief reports: a `junit.xml` and a `summary.md` of one sentence, until the full ones exist.
 
-use cartwheel_campaign::driver::{Judged, Record, Totals};
+use cartwheel_campaign::executor::{Judged, Record, Totals};
 use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCaseStatus, TestSuite};
 

@@ -1,7 +1,7 @@
 //! The report's view of the cart checker: its properties, stories and statistics.
 
 use cartwheel_campaign::{
-    driver::AdditionTraces,
+    executor::AdditionTraces,
     words::{counted, thousands},
 };
 use cartwheel_checker::{cart, writable::Writable};

@@ -1,7 +1,7 @@
 //! The report's view of the `cas-register` checker: its property, stories and statistics.
 
 use cartwheel_campaign::{
-    driver::AdditionTraces,
+    executor::AdditionTraces,
     words::{counted, listed, seconds, thousands},
 };
 use cartwheel_checker::{

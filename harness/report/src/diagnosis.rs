@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use cartwheel_campaign::{driver::AdditionTraces, words::listed};
+use cartwheel_campaign::{executor::AdditionTraces, words::listed};
 use cartwheel_checker::{
     EventType,
     cart::{self, Anomaly, Class, Diverged},

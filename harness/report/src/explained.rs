@@ -1,7 +1,7 @@
 //! The input of all reports: a finished campaign, and the interface of its checker's results.
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, Check, Results},
+    executor::{AdditionTraces, Check, Results},
     fault::PlatformKind,
     history::FaultInterval,
 };

@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, Judged, Record, Required},
+    executor::{AdditionTraces, Judged, Record, Required},
     history::{file, read_events},
     words::counted,
     workload::Workload,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cartwheel_campaign::driver::{Check, Results};
+use cartwheel_campaign::executor::{Check, Results};
 use cartwheel_checker::Verdict;
 use cartwheel_text::{mask_credentials, printable};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};

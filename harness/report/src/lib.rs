@@ -34,7 +34,7 @@ use std::{collections::BTreeMap, fs};
 
 use anyhow::Context as _;
 use cartwheel_campaign::{
-    driver::Results, fault::PlatformKind, history::FaultInterval, progress::say, words::relative,
+    executor::Results, fault::PlatformKind, history::FaultInterval, progress::say, words::relative,
 };
 use cartwheel_checker::Verdict;
 use serde::Serialize;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cartwheel_campaign::{
-    driver::Results,
+    executor::Results,
     words::{counted, millis, thousands},
 };
 use serde::{Deserialize, Serialize};

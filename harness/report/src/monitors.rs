@@ -1,7 +1,7 @@
 //! The report's view of the required monitors: a property for each, and its violations.
 
 use cartwheel_campaign::{
-    driver::{MonitorViolation, Monitored},
+    executor::{MonitorViolation, Monitored},
     words::counted,
 };
 

@@ -1,7 +1,7 @@
 //! Statistics: the figures by which campaigns with different quorums or stores are compared.
 
 use cartwheel_campaign::{
-    driver::{Judged, SlaResults, WriteGapResults},
+    executor::{Judged, SlaResults, WriteGapResults},
     words::{counted, millis, percent, seconds, thousands},
     workload::VersionCounts,
 };

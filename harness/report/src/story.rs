@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use cartwheel_campaign::{
-    driver::{MonitorViolation, TraceStep},
+    executor::{MonitorViolation, TraceStep},
     words::{counted, listed, seconds},
 };
 use cartwheel_checker::{

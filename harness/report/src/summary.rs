@@ -8,7 +8,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, Check, Cutovers, Ending, Judged, LOW_DISK, Results},
+    executor::{AdditionTraces, Check, Cutovers, Ending, Judged, LOW_DISK, Results},
     fault::{Nemesis, PlatformKind},
     progress::say_styled,
     words::{counted, listed, millis, percent, seconds, thousands, wrap},

@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::Context as _;
 use cartwheel_campaign::{
-    driver::Stop,
+    executor::Stop,
     progress::{Progress, say},
 };
 use cartwheel_monitors::Guarantee;

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use cartwheel_campaign::{driver::CampaignPlan, history::History, schedule::MIN_MEMBERS};
+use cartwheel_campaign::{executor::CampaignPlan, history::History, schedule::MIN_MEMBERS};
 use cartwheel_checker::{
     Event, EventType,
     writable::{self, ErrorKind, Quorums, STALL, Stall},

@@ -1,7 +1,7 @@
 //! Bucket settings and request quorums: the buckets of a scenario, and the generator that varies
 //! them over everything that a node accepts.
 
-use cartwheel_campaign::{driver::majority, fault::Cost, schedule::MIN_MEMBERS};
+use cartwheel_campaign::{executor::majority, fault::Cost, schedule::MIN_MEMBERS};
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, Spread},

@@ -15,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cartwheel_campaign::{driver::majority, workload::Workload};
+use cartwheel_campaign::{executor::majority, workload::Workload};
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     Effect, Input, MESSAGE_KINDS, Message,

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, num::NonZeroU64};
 
 use cartwheel_campaign::{
-    driver::majority,
+    executor::majority,
     fault::{NEMESES, Need, Nemesis, PlatformKind, Wait},
     schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleParams},
     workload::Workload,

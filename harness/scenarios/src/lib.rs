@@ -1,7 +1,7 @@
 //! Simulated campaigns: `cartwheel simulate` runs thousands of clusters, one for each seed.
 //!
 //! A seed determines a [`Scenario`]: the cluster, its network and disks, the clients and the fault
-//! schedule. [`play()`] runs the ordinary campaign driver on a [`SimulatedCluster`] in virtual
+//! schedule. [`play()`] runs the ordinary campaign executor on a [`SimulatedCluster`] in virtual
 //! time. A failing scenario is minimized by [`Shrinking`], described by [`explain()`] and saved as
 //! JSON. Every eighth seed runs the `cas-register` workload instead of carts. Every third also runs
 //! a deployment, whose machines start empty.
@@ -49,6 +49,6 @@ pub use simulated_cluster::{Covered, Moments, Reaping, SimulatedCluster};
 #[cfg(test)]
 mod coverage;
 #[cfg(test)]
-mod driver_tests;
+mod executor_tests;
 #[cfg(test)]
 mod tests;

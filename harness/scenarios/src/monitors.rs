@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cartwheel_campaign::{
     cluster_api::cart::parse_add_id,
-    driver::{Monitored, Required},
+    executor::{Monitored, Required},
     workload::CART_BUCKET,
 };
 use cartwheel_monitors::Guarantee;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{Ending, Judged, Judgement, Setup, Stop},
+    executor::{Ending, Judged, Judgement, Setup, Stop},
     history::{History, Recorder},
     workload::Workload,
 };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{CampaignPlan, PlannedOperation},
+    executor::{CampaignPlan, PlannedOperation},
     schedule::Schedule,
     workload::{Mix, Workload},
 };

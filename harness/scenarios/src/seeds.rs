@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::executor::Stop;
 use cartwheel_monitors::Guarantee;
 use cartwheel_protocol::{ReplicationPath, mutants::Mutant};
 use cartwheel_simulator::{Counts, REPLICATION_PATHS};

@@ -5,7 +5,7 @@
 
 use std::{array, ops::AddAssign, time::Duration};
 
-use cartwheel_campaign::{driver::Judgement, fault::Nemesis, history::FaultInterval};
+use cartwheel_campaign::{executor::Judgement, fault::Nemesis, history::FaultInterval};
 use cartwheel_simulator::{Counts, Share};
 
 use super::availability::Write;

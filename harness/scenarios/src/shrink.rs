@@ -111,7 +111,7 @@ impl Shrinking {
         }
     }
 
-    fn operations(&self) -> &[cartwheel_campaign::driver::PlannedOperation] {
+    fn operations(&self) -> &[cartwheel_campaign::executor::PlannedOperation] {
         self.scenario.operations.as_deref().unwrap_or_default()
     }
 

@@ -254,7 +254,7 @@ impl Scenario {
         let params = ScheduleParams {
             nodes: 6,
             zones: if nemesis.needs(Need::Zones) { 3 } else { 1 },
-            // Too short for a successor to leave again. Amid weight changes, the driver might not
+            // Too short for a successor to leave again. Amid weight changes, the executor might not
             // have seen its replacement complete by then.
             time_limit_ms: 6_000,
             nemeses: vec![nemesis],

@@ -1,7 +1,7 @@
 use std::{ops::Range, time::Duration};
 
 use cartwheel_campaign::{
-    driver::Stop,
+    executor::Stop,
     fault::{Connections, Fault, Nemesis},
     workload::Workload,
 };
@@ -124,7 +124,7 @@ fn a_run_with_a_quiet_point_is_deterministic() {
     assert_eq!(play(&scenario, None).trace, play(&scenario, None).trace);
 }
 
-/// Regression test: periodic reaps kept starting while the driver waited for quiescence.
+/// Regression test: periodic reaps kept starting while the executor waited for quiescence.
 #[test]
 fn quiet_point_is_reached_despite_frequent_reaps() {
     let scenario = Scenario::draw_scheduled(1749);

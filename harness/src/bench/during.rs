@@ -62,7 +62,7 @@ pub struct Phase {
 }
 
 /// Whether the nemesis works on a benchmark's cluster, which has one zone and one binary, mounts no
-/// disks and runs on loopback. Only the driver of a campaign carries out `wait`.
+/// disks and runs on loopback. Only the executor of a campaign carries out `wait`.
 fn is_supported(nemesis: &Nemesis) -> bool {
     nemesis != Nemesis::WAIT
         && nemesis != Nemesis::UPGRADE

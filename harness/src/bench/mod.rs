@@ -20,7 +20,7 @@ use std::{
 use anyhow::{Context, anyhow, bail, ensure};
 use cartwheel_campaign::{
     cluster_api::Cluster as _,
-    driver::Stop,
+    executor::Stop,
     fault::{Need, NodeNumber},
     workload::{CART_BUCKET, LWW_BUCKET},
 };

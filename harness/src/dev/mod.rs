@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::Context;
 use axum::Router;
-use cartwheel_campaign::{cluster_api::Cluster, driver::Stop, fault::NodeNumber, progress::say};
+use cartwheel_campaign::{cluster_api::Cluster, executor::Stop, fault::NodeNumber, progress::say};
 use cartwheel_client::Client;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind},

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use cartwheel_campaign::{
     cluster_api::Cluster,
-    driver::{Against, CampaignPlan, PROBE_CART, Setup, Totals},
+    executor::{Against, CampaignPlan, PROBE_CART, Setup, Totals},
     progress::say,
     schedule::{Planned, Schedule},
     words::counted,
@@ -84,7 +84,7 @@ pub(super) async fn run(
     let epoch = unix_time().saturating_sub(cluster.now());
     let run = AssertUnwindSafe(drive(&cluster, &plan, &recorder, context, epoch));
     let run = run.catch_unwind().await;
-    // The driver does not heal after a failed command or a panic.
+    // The executor does not heal after a failed command or a panic.
     let unhealed = cluster.heal().await.err().map(|error| {
         format!("a fault is still active: {error:#}; to heal it, run sh {}", heal_script.display())
     });

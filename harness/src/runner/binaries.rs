@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_campaign::{
-    driver::{Binaries, Binary, CampaignPlan},
+    executor::{Binaries, Binary, CampaignPlan},
     fault::Nemesis,
 };
 use tokio::{process::Command, time::timeout};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::executor::Stop;
 use cartwheel_checker::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;

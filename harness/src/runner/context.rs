@@ -6,7 +6,7 @@
 use std::{cell::RefCell, path::Path};
 
 use cartwheel_campaign::{
-    driver::{CampaignPlan, Stop, Totals},
+    executor::{CampaignPlan, Stop, Totals},
     progress::say,
     words::{counted, relative},
 };
@@ -127,7 +127,7 @@ impl CampaignArgs {
 mod tests {
     use std::{cell::Cell, fs, io};
 
-    use cartwheel_campaign::driver::Check as _;
+    use cartwheel_campaign::executor::Check as _;
 
     use super::*;
     use crate::runner::args::tests::with_store;

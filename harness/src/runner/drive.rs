@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use cartwheel_campaign::{
     cluster_api::Cluster,
-    driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Phase, Run},
+    executor::{Campaign, CampaignPlan, Gate, LOW_DISK, Phase, Run},
     history::Recorder,
     progress::{Progress, say},
     words::{counted, relative},

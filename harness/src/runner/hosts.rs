@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use cartwheel_campaign::{
-    driver::{Stop, Totals},
+    executor::{Stop, Totals},
     progress::say,
     words::counted,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Context as _;
 use cartwheel_campaign::{
     audit::Audit,
-    driver::{Against, CampaignPlan, Check as _, Ending, Record, Results, Run, Setup, Totals},
+    executor::{Against, CampaignPlan, Check as _, Ending, Record, Results, Run, Setup, Totals},
     fault::NodeNumber,
     history::{FaultInterval, Recorder},
     progress::say,

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_campaign::driver::{AdditionTraces, TraceStep};
+use cartwheel_campaign::executor::{AdditionTraces, TraceStep};
 use cartwheel_checker::cart;
 
 /// The number of additions that are followed.

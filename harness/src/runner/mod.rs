@@ -1,4 +1,4 @@
-//! The runner behind `cartwheel campaign`: parses the flags, starts the cluster, runs the driver
+//! The runner behind `cartwheel campaign`: parses the flags, starts the cluster, runs the executor
 //! and writes the results.
 //!
 //! The seed is printed first, and the history is on disk before it is checked. On ctrl-c, a node
@@ -30,7 +30,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use cartwheel_campaign::{
     cluster_api::Cluster,
-    driver::{Binaries, CampaignPlan, FinalPhase, Run, Totals, Versions},
+    executor::{Binaries, CampaignPlan, FinalPhase, Run, Totals, Versions},
     progress::say,
 };
 use cartwheel_checker::Verdict;

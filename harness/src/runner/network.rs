@@ -1,6 +1,6 @@
 //! The results of a kernel network: rule counters as evidence.
 
-use cartwheel_campaign::{driver::Run, history::FaultInterval, words::counted};
+use cartwheel_campaign::{executor::Run, history::FaultInterval, words::counted};
 
 use crate::cluster::process::NetworkReport;
 
@@ -41,7 +41,7 @@ mod tests {
     use std::time::Duration;
 
     use cartwheel_campaign::{
-        driver::FinalPhase,
+        executor::FinalPhase,
         fault::{ClientCut, Fault, NodeNumber},
     };
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use cartwheel_campaign::driver::Totals;
+use cartwheel_campaign::executor::Totals;
 use cartwheel_report::run_dir::RunDir;
 
 use super::args::BadArguments;

@@ -7,7 +7,7 @@ use std::{fs, ops::Range};
 
 use anyhow::Context as _;
 use cartwheel_campaign::{
-    driver::Totals,
+    executor::Totals,
     progress::say,
     words::{counted, relative},
 };
@@ -182,7 +182,7 @@ fn severity(outcome: &Outcome) -> u8 {
 mod tests {
     use std::path::Path;
 
-    use cartwheel_campaign::driver::Check as _;
+    use cartwheel_campaign::executor::Check as _;
 
     use super::*;
     use crate::runner::{Builds, args::tests::with_store, context::RunContext, run_one};

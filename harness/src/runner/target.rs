@@ -7,7 +7,7 @@
 use anyhow::bail;
 use cartwheel_campaign::{
     cluster_api::Cluster as _,
-    driver::{CampaignPlan, FinalPhase, Run, Setup, Totals},
+    executor::{CampaignPlan, FinalPhase, Run, Setup, Totals},
     fault::Nemesis,
     progress::say,
     words::{counted, listed},

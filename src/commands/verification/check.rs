@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use cartwheel_campaign::{driver::Required, history::read_events};
+use cartwheel_campaign::{executor::Required, history::read_events};
 use cartwheel_checker::{ReadError, Value, write_edn};
 use cartwheel_report::{Checker, check_file};
 

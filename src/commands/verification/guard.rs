@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::executor::Stop;
 use cartwheel_harness::runtime;
 
 use crate::{

@@ -23,7 +23,7 @@ use cartwheel_protocol::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{driver::majority, fault::NodeNumber, history::LiveAddition, workload::CART_BUCKET};
+use crate::{executor::majority, fault::NodeNumber, history::LiveAddition, workload::CART_BUCKET};
 
 /// The number of additions whose shortfall is described.
 const MAX_EXAMPLES: usize = 10;

@@ -47,7 +47,7 @@ pub(crate) struct Flaws {
     pub(crate) black_box: bool,
     /// The cluster never settles.
     pub(crate) unsettled: bool,
-    /// A membership change completes only after this many writes in all, or when the driver waits
+    /// A membership change completes only after this many writes in all, or when the executor waits
     /// for the cluster to settle. Its cutover is observed only in the first case.
     pub(crate) changes_after_writes: Option<u64>,
     /// A register forgets siblings: the last write wins.

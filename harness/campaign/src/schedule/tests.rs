@@ -384,7 +384,7 @@ fn different_seeds_give_different_schedules() {
     assert_ne!(Schedule::generate(1, &params).faults, Schedule::generate(2, &params).faults);
 }
 
-/// A campaign in which a requested nemesis never acts is inconclusive: see `driver/evidence.rs`.
+/// A campaign in which a requested nemesis never acts is inconclusive: see `executor/evidence.rs`.
 #[test]
 fn every_nemesis_acts_however_short_the_time() {
     let all = "kill,pause,partition,membership,wipe,rolling-restart,corrupt,reap,slow";

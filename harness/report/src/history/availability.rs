@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_campaign::{driver::FIRST_BURST_PROCESS, words::percent};
+use cartwheel_campaign::{executor::FIRST_BURST_PROCESS, words::percent};
 use cartwheel_checker::writable::ClientKind;
 
 use super::Operation;

@@ -14,7 +14,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::Setup,
+    executor::Setup,
     history::{origin, read_events},
 };
 use cartwheel_checker::{

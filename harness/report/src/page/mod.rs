@@ -6,7 +6,7 @@ mod anomalies;
 mod faults;
 
 use cartwheel_campaign::{
-    driver::Judged,
+    executor::Judged,
     words::{escape, millis, thousands},
 };
 

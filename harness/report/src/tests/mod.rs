@@ -6,7 +6,7 @@ use std::{
 
 use cartwheel_campaign::{
     audit::Audit,
-    driver::{
+    executor::{
         Check, Ending, FinalPhase, Judged, LOW_DISK, Record, Required, Run, Setup, SlaResults,
         TraceStep,
     },

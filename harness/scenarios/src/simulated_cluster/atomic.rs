@@ -1,5 +1,5 @@
-//! Atomic registers in the simulator: the client library's proposer and driver, over the simulated
-//! client's strict gets and puts.
+//! Atomic registers in the simulator: the client library's proposer and its retry loop, over the
+//! simulated client's strict gets and puts.
 
 use std::{collections::VecDeque, fmt, time::Duration};
 

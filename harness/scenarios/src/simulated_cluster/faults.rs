@@ -51,7 +51,7 @@ impl SimulatedCluster {
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
             Fault::Command(_) => return false,
-            // The driver sends the additions.
+            // The executor sends the additions.
             Fault::Overload(_) => {}
             Fault::Join(join) => self.join(join.node, join.zone),
             Fault::Leave(leave) => {

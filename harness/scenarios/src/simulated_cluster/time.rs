@@ -14,7 +14,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{Campaign, CampaignPlan, Gate, Run, Stop},
+    executor::{Campaign, CampaignPlan, Gate, Run, Stop},
     fault::ZoneNumber,
     history::Recorder,
 };

@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_campaign::{
     cluster_api::{Action, Call, CallError, CallResponse, Cluster},
-    driver::Stop,
+    executor::Stop,
     fault::{Fault, NodeNumber},
     workload::{CART_BUCKET, CallOptions, PAPER_BUCKET},
 };

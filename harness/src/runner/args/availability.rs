@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cartwheel_args::{format_duration, parse_duration};
-use cartwheel_campaign::driver::{CampaignPlan, Required, Setup};
+use cartwheel_campaign::executor::{CampaignPlan, Required, Setup};
 use cartwheel_checker::writable::Quorums;
 use cartwheel_protocol::{Config, id::ClusterId};
 

@@ -5,7 +5,7 @@ use std::{ffi::OsString, fmt::Display, path::PathBuf, time::Duration};
 
 use cartwheel_args::duration_in;
 use cartwheel_campaign::{
-    driver::{Required, Sla},
+    executor::{Required, Sla},
     fault::Nemesis,
     workload::Workload,
 };

@@ -2,7 +2,7 @@
 //! `--measure`.
 
 use cartwheel_campaign::{
-    driver::{CampaignPlan, majority},
+    executor::{CampaignPlan, majority},
     fault::Nemesis,
     schedule::{MIN_MEMBERS, Schedule},
     workload::Workload,

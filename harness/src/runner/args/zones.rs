@@ -2,7 +2,7 @@
 
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_campaign::{
-    driver::{CampaignPlan, majority},
+    executor::{CampaignPlan, majority},
     fault::Nemesis,
 };
 use cartwheel_environment::ZoneLatency;

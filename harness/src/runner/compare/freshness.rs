@@ -8,7 +8,7 @@ use std::{panic::resume_unwind, thread};
 
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_campaign::{
-    driver::{CampaignPlan, Stop},
+    executor::{CampaignPlan, Stop},
     workload::PAPER_BUCKET,
 };
 use cartwheel_environment::rng::Rng;

@@ -19,7 +19,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use cartwheel_campaign::{
-    driver::{CampaignPlan, Stop},
+    executor::{CampaignPlan, Stop},
     progress::say,
 };
 use cartwheel_checker::Verdict;

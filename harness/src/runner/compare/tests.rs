@@ -3,7 +3,7 @@
 use std::fs;
 
 use cartwheel_campaign::{
-    driver::PlannedOperation,
+    executor::PlannedOperation,
     fault::{Connections, Link, NodeNumber, Partition, Shape},
     schedule::Planned,
 };

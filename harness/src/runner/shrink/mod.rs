@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use cartwheel_campaign::{
-    driver::Stop,
+    executor::Stop,
     progress::say,
     schedule::Schedule,
     words::{counted, relative},

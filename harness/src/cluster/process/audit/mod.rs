@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 use cartwheel_campaign::{
     audit::{Audit, Judge, Moment},
     cluster_api::Cluster as _,
-    driver::CampaignPlan,
+    executor::CampaignPlan,
     fault::{Fault, NodeNumber},
     history::Recorder,
 };

@@ -1,5 +1,5 @@
 //! The load of the `overload` fault: a burst with a client, and thus a retry budget, of its own.
-//! The campaign's driver sends the additions that the history records.
+//! The campaign's executor sends the additions that the history records.
 
 use cartwheel_campaign::fault::Overload;
 use cartwheel_client::{Client, ClientConfig};

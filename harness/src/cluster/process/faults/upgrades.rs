@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::Context as _;
 use cartwheel_campaign::{
     cluster_api::Cluster as _,
-    driver::RunningSince,
+    executor::RunningSince,
     fault::{Build, NodeNumber},
 };
 use parking_lot::MutexGuard;

@@ -16,7 +16,7 @@ use futures::stream::{self, StreamExt as _};
 
 use crate::{
     cluster_api::cart::add_id_text,
-    driver::{Campaign, Clients, PlannedOperation, Samples, Sla, sla::Sample},
+    executor::{Campaign, Clients, PlannedOperation, Samples, Sla, sla::Sample},
     fault::NodeNumber,
     history::Invocation,
     workload::{CART_BUCKET, CallOptions, Carts, Completed, Generator, VersionCounts, Workload},

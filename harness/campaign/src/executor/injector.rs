@@ -12,7 +12,7 @@ use futures::{
 };
 
 use crate::{
-    driver::{Campaign, POLL_EVERY, bursts::Order},
+    executor::{Campaign, POLL_EVERY, bursts::Order},
     fault::{Fault, NodeNumber, Wait, node_names},
     schedule::{Act, TimedAct},
 };

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     audit::Audit,
-    driver::{
+    executor::{
         CampaignPlan, Check, Cutovers, Monitored, Run, SlaResults, Totals, WriteGapResults,
         evidence, write_gap::Gaps,
     },
@@ -236,7 +236,7 @@ impl Setup {
 }
 
 impl Ending {
-    /// Returns what the driver observed in a run.
+    /// Returns what the executor observed in a run.
     pub fn new(plan: &CampaignPlan, run: &Run) -> Self {
         let mut missing = run.final_phase.missing.clone();
         if missing.is_empty() {

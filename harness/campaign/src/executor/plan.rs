@@ -11,7 +11,7 @@ use cartwheel_protocol::{
 };
 
 use crate::{
-    driver::{PlannedOperation, Sla},
+    executor::{PlannedOperation, Sla},
     fault::{Nemesis, ZoneNumber},
     schedule::Schedule,
     workload::{CART_BUCKET, CallOptions, Mix, Workload},

@@ -1,6 +1,6 @@
 //! Measurements of a cluster's own work: its messages, and how long its repair takes.
 
-use crate::{cluster_api::Messages, driver::Campaign};
+use crate::{cluster_api::Messages, executor::Campaign};
 
 /// What the repair mechanisms achieved after the last fault and operation, before those that were
 /// switched off were switched on.

@@ -1,4 +1,4 @@
-//! The driver of the cas workloads: client operations and final reads.
+//! The executor of the cas workloads: client operations and final reads.
 
 use std::{
     cell::RefCell,
@@ -13,7 +13,7 @@ use cartwheel_environment::rng::Rng;
 
 use crate::{
     cluster_api::{Action, AtomicAction, CallError, CallResponse},
-    driver::{Campaign, final_phase::MAX_NAMED},
+    executor::{Campaign, final_phase::MAX_NAMED},
     fault::NodeNumber,
     history::Invocation,
     workload::{

@@ -13,7 +13,7 @@ use futures::future::join_all;
 
 use crate::{
     cluster_api::{Action, Call},
-    driver::{
+    executor::{
         Campaign, FinalPhase,
         convergence::{Copies, ItemHash, Survey},
         final_phase::MAX_NAMED,

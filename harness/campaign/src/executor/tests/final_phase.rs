@@ -9,7 +9,7 @@ use cartwheel_checker::{
 use super::*;
 use crate::{
     cluster_api::Cluster as _,
-    driver::{FinalPhase, LOW_DISK, Required},
+    executor::{FinalPhase, LOW_DISK, Required},
 };
 
 const N2: NodeNumber = NodeNumber(1);

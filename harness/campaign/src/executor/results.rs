@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::{
     cluster_api::Messages,
-    driver::{CampaignPlan, Judged, Repair, Run, Versions},
+    executor::{CampaignPlan, Judged, Repair, Run, Versions},
     fault::{NEMESES, NodeNumber},
     workload::{VersionCounts, Workload},
 };

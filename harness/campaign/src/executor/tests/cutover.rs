@@ -3,7 +3,7 @@
 use futures::future::join_all;
 
 use super::*;
-use crate::{cluster_api::Cluster as _, driver::Cutovers};
+use crate::{cluster_api::Cluster as _, executor::Cutovers};
 
 /// Returns a plan with one join, whose clients send at most 300 requests until its time limit.
 fn join_plan(quiet_at_ms: &[u64]) -> CampaignPlan {

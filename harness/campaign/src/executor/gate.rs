@@ -8,7 +8,7 @@ use std::{
 
 use futures::channel::oneshot::{self, Sender};
 
-use crate::driver::Stop;
+use crate::executor::Stop;
 
 /// Pauses the clients on behalf of the nemesis. By default they exit at the time limit, as the
 /// simulator's saved scenarios expect.

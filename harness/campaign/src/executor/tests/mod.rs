@@ -1,4 +1,4 @@
-//! Driver tests against the fake cluster, with and without injected bugs.
+//! Executor tests against the fake cluster, with and without injected bugs.
 
 mod cutover;
 mod final_phase;
@@ -11,7 +11,7 @@ use cartwheel_protocol::bucket::Spread;
 
 use crate::{
     cluster_api::fake::{FakeCluster, Flaws},
-    driver::{
+    executor::{
         Campaign, CampaignPlan, Check, Ending, Gate, Judged, Record, Results, Run, Setup, Stop,
     },
     fault::{Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Wipe, ZoneNumber},

@@ -1,10 +1,10 @@
-//! Tests of the campaign driver that need real replication or exact times: availability, bursts,
+//! Tests of the campaign executor that need real replication or exact times: availability, bursts,
 //! the `wait` nemesis and SLAs.
 
 use std::time::Duration;
 
 use cartwheel_campaign::{
-    driver::{CampaignPlan, Ending, Judged, Judgement, Results, Setup, Stop},
+    executor::{CampaignPlan, Ending, Judged, Judgement, Results, Setup, Stop},
     fault::{Fault, Kill, NodeNumber, Pause, Wait},
     history::Recorder,
     schedule::{Planned, Schedule, Version},

@@ -9,7 +9,7 @@ use futures::future::join_all;
 
 use crate::{
     cluster_api::CallError,
-    driver::{Campaign, Clients, Repair, final_reads::Health, plan::majority},
+    executor::{Campaign, Clients, Repair, final_reads::Health, plan::majority},
     fault::NodeNumber,
     workload::{CallOptions, Carts, Generator, VersionCounts},
 };

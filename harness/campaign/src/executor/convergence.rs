@@ -19,7 +19,7 @@ use futures::stream::{self, StreamExt as _};
 
 use crate::{
     cluster_api::{Action, LocalCopy},
-    driver::{
+    executor::{
         Campaign,
         final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},
     },

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cluster_api::LayoutChange,
-    driver::{CampaignPlan, Run, Setup},
+    executor::{CampaignPlan, Run, Setup},
     fault::Nemesis,
     history::Recorder,
     workload::Workload,

@@ -15,7 +15,7 @@ use futures::{
 };
 
 use crate::{
-    driver::{
+    executor::{
         Campaign, Clients,
         worker::{Shared, Worker},
     },

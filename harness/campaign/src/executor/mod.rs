@@ -1,4 +1,4 @@
-//! The campaign driver: runs clients and the nemesis against any [`Cluster`], then the final phase.
+//! The executor: runs clients and the nemesis against any [`Cluster`], then the final phase.
 //!
 //! A [`CampaignPlan`] fixes everything in advance. Workers issue the client operations, bursts
 //! add to hot carts, the injector applies the fault schedule, and all record their events in one
@@ -93,7 +93,7 @@ enum Clients<'a> {
     Registers(Registers<'a>),
 }
 
-/// The driver's observations from one campaign.
+/// The executor's observations from one campaign.
 #[derive(Debug)]
 pub struct Run {
     /// The number of faults that took effect, by nemesis name.
@@ -147,7 +147,7 @@ impl Run {
 impl Campaign<'_> {
     /// Runs the campaign, polling the cluster concurrently.
     ///
-    /// The future is boxed so that the driver is compiled once, and not in every calling crate.
+    /// The future is boxed so that the executor is compiled once, and not in every calling crate.
     pub fn drive(&self) -> LocalBoxFuture<'_, Run> {
         Box::pin(self.work_and_poll())
     }

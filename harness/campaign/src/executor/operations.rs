@@ -10,7 +10,7 @@ use cartwheel_checker::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster_api::AtomicAction, driver::bursts::FIRST_BURST_PROCESS, fault::NodeNumber,
+    cluster_api::AtomicAction, executor::bursts::FIRST_BURST_PROCESS, fault::NodeNumber,
     workload::Workload,
 };
 
