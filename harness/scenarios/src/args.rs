@@ -23,9 +23,9 @@ use cartwheel_simulator::REPLICATION_PATHS;
 use uuid::Uuid;
 
 use super::{
-    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, explain, kill_all,
-    monitors::{Exercised, parse_monitor},
-    play, play_batch,
+    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, explain,
+    judge::monitors::{Exercised, parse_monitor},
+    kill_all, play, play_batch,
 };
 
 /// The time limit for shrinking.

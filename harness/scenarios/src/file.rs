@@ -10,7 +10,7 @@ use cartwheel_simulator::{Cluster as Simulation, panics};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{Scenario, monitors::parse_monitor};
+use crate::{Scenario, judge::monitors::parse_monitor};
 
 /// The size of the largest file. One with all operations of a generated scenario has a few MiB.
 const MAX_FILE_BYTES: u64 = 64 << 20;

@@ -14,41 +14,29 @@
 //! ```
 
 mod args;
-mod availability;
-mod buckets;
-mod client_facing;
-mod deployments;
 mod draw;
-mod driver_limits;
 mod explain;
 mod file;
-mod monitors;
+mod judge;
 mod mutants;
 mod play;
 mod scenario;
 mod seeds;
-mod shares;
 mod shrink;
 mod simulated_cluster;
-mod subject;
-mod targeted;
 
 use args::save_as;
 pub use args::{SeedRange, SimulateArgs, run};
-pub use buckets::{BucketQuorums, RequestQuorums};
-pub use driver_limits::STORE_EVERY;
+pub use draw::buckets::{BucketQuorums, RequestQuorums};
+pub use draw::driver_limits::STORE_EVERY;
 pub use explain::explain;
+pub use judge::shares::Shares;
 pub use mutants::{Kill, kill_all};
 pub use play::{Failure, Kind, Played, play, play_recorded, play_watching, play_with_proposers};
 pub use scenario::{ClientPlan, ClusterPlan, Fork, Scenario};
 pub use seeds::{Batch, Seed, Summary, play_batch};
-pub use shares::Shares;
 pub use shrink::{Shrinking, drop_parts};
 pub use simulated_cluster::{Covered, Moments, Reaping, SimulatedCluster};
 
-#[cfg(test)]
-mod coverage;
-#[cfg(test)]
-mod executor_tests;
 #[cfg(test)]
 mod tests;

@@ -27,9 +27,11 @@ use cartwheel_simulator::{
 
 use super::{
     Scenario, Shares,
-    availability::{Availability, adds},
-    monitors::{self, Exercised},
-    subject,
+    judge::{
+        availability::{Availability, adds},
+        monitors::{self, Exercised},
+        subject,
+    },
 };
 use crate::simulated_cluster::{Covered, Moments, SimulatedCluster};
 

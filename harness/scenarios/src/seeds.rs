@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use super::{Failure, Fork, Kind, Played, Scenario, Shares, draw::drawn_nemeses, play};
 use crate::{
-    monitors::Exercised,
+    judge::monitors::Exercised,
     simulated_cluster::{Covered, Moments},
 };
 

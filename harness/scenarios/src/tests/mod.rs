@@ -1,3 +1,7 @@
+//! Tests of whole scenarios.
+
+mod executor;
+
 use std::{ops::Range, time::Duration};
 
 use cartwheel_campaign::{
@@ -9,7 +13,7 @@ use cartwheel_checker::{Verdict, cas_register};
 use cartwheel_environment::rng::Rng;
 use cartwheel_simulator::{Behaviour, Network, Property, Span};
 
-use super::*;
+use super::{judge::subject, *};
 
 /// The number of seeds in the smoke test. `cartwheel simulate` runs thousands.
 const SEEDS: u64 = 12;
@@ -291,7 +295,7 @@ fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
 #[test]
 fn a_run_that_is_watched_without_an_entry_traces_its_views() {
     // In this scenario a node leaves.
-    let text = include_str!("../../../model/simulator/seeds/finish-after-first-shard.json");
+    let text = include_str!("../../../../model/simulator/seeds/finish-after-first-shard.json");
     let scenario: Scenario = serde_json::from_str(text).expect("a saved scenario");
     let plain = play(&scenario, None);
     let watched = play_watching(&scenario, None, None);

@@ -13,15 +13,12 @@ use cartwheel_campaign::{
 use cartwheel_environment::rng::Rng;
 use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Span};
 
-use super::{
-    BucketQuorums, Scenario,
-    draw::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES, rare_nemeses},
-};
-use crate::simulated_cluster::Reaping;
+use super::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES, rare_nemeses};
+use crate::{BucketQuorums, Scenario, simulated_cluster::Reaping};
 
 impl Scenario {
     /// Runs frequent reap rounds, combined with delayed messages, restarts and draining nodes.
-    pub(super) fn target_reaping(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_reaping(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.block_ppm /= 2;
         adversary.keeps_owners_stale = false;
@@ -37,7 +34,7 @@ impl Scenario {
     }
 
     /// Corrupts records while strict writes to them are in progress.
-    pub(super) fn target_repair(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_repair(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.corrupt_ppm = rng.between(5_000, 100_000);
         adversary.change_ppm = sometimes(0.4, 10_000, rng);
@@ -48,7 +45,7 @@ impl Scenario {
     }
 
     /// Changes the layout frequently, and crashes nodes while they vote.
-    pub(super) fn target_layout_changes(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_layout_changes(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.change_ppm = rng.between(2_000, 30_000);
         adversary.crash_ppm = sometimes(0.5, 400_000, rng);
@@ -60,7 +57,7 @@ impl Scenario {
     }
 
     /// Issues and withdraws operator commands of all kinds, which amend the changes in progress.
-    pub(super) fn target_commands(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_commands(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         let nemeses: [&[&str]; 3] = [&[], &["kill"], &["partition"]];
         self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
@@ -71,7 +68,7 @@ impl Scenario {
     }
 
     /// Upgrades the nodes to a newer wire version, and rolls some back before and during the vote.
-    pub(super) fn target_upgrades(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_upgrades(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         let nemeses: [&[&str]; 3] = [&[], &["kill"], &["partition"]];
         self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
@@ -82,7 +79,7 @@ impl Scenario {
     }
 
     /// Nodes crash while they catch up, and pages that they requested arrive after the restart.
-    pub(super) fn target_late_pages(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_late_pages(&mut self, rng: &mut Rng) {
         self.target_layout_changes(rng);
         self.cluster.limits.insert("handoff-page".to_owned(), rng.between(1, 3) as usize);
         // Several pages are merged during one fsync, so a crash loses them.
@@ -95,7 +92,7 @@ impl Scenario {
     }
 
     /// Writes and read repairs, whole or as deltas, arrive after their entries were reaped.
-    pub(super) fn target_late_objects(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_late_objects(&mut self, rng: &mut Rng) {
         self.target_reaping(rng);
         if rng.chance(0.7) {
             self.cluster.limits.insert("large-object-bytes".to_owned(), 1);
@@ -107,7 +104,7 @@ impl Scenario {
     }
 
     /// Leaves few sources for catch-up and repair: the read quorum is one, or an owner leaves.
-    pub(super) fn target_sources(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_sources(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         self.plan_faults(1, &[], rng);
 
@@ -153,7 +150,7 @@ impl Scenario {
     }
 
     /// Delays owners in a multi-zone cluster, so that they respond after the fallback timeout.
-    pub(super) fn make_owners_late(&mut self, rng: &mut Rng) {
+    pub(crate) fn make_owners_late(&mut self, rng: &mut Rng) {
         self.make_small(rng);
         self.plan_faults(3, &[], rng);
         (self.cluster.n, self.cluster.other_n) = (2, 2);
@@ -173,7 +170,7 @@ impl Scenario {
 
     /// Neighbours ask for W = N on large carts while a node is out, so that their changes run until
     /// they time out. There is no other fault, and the workload's writes must succeed.
-    pub(super) fn target_queues(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_queues(&mut self, rng: &mut Rng) {
         self.make_small(rng);
         self.plan_faults(1, &[], rng);
         let Self { cluster, clients, schedule, .. } = self;
@@ -200,7 +197,7 @@ impl Scenario {
 
     /// Takes three nodes out of service, each in its own way, so that some keys have no working
     /// owner. There are no other faults, so the history shows which writes had a quorum.
-    pub(super) fn target_failover(&mut self, rng: &mut Rng) {
+    pub(crate) fn target_failover(&mut self, rng: &mut Rng) {
         self.make_small(rng);
         self.plan_faults(1, &[], rng);
         let Self { cluster, clients, schedule, .. } = self;
@@ -226,7 +223,7 @@ impl Scenario {
 
     /// A wiped node stages its replacement while there is no majority, and is down when the
     /// majority returns.
-    pub(super) fn with_vanishing_successor(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_vanishing_successor(mut self, rng: &mut Rng) -> Self {
         self.make_small(rng);
         self.plan_faults(1, &[], rng);
         let Self { cluster, schedule, .. } = &mut self;
@@ -248,7 +245,7 @@ impl Scenario {
 
     /// Corrupts records and changes weights during the faults of one of [`rare_nemeses`]. Repair
     /// and catch-up are brief, so they would hardly ever coincide with these faults by chance.
-    pub(super) fn with_repairs_during_faults(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_repairs_during_faults(mut self, rng: &mut Rng) -> Self {
         self.make_small(rng);
         let nemesis = *rng.pick(&rare_nemeses()).expect("some nemeses are not in the default");
         let params = ScheduleParams {
@@ -286,7 +283,7 @@ impl Scenario {
     }
 
     /// Expires keys for two periods, amid partitions and a wrong clock, with little other load.
-    pub(super) fn with_expiry(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_expiry(mut self, rng: &mut Rng) -> Self {
         let adversary = self.make_small(rng);
         let names = ["partition", if rng.chance(0.25) { "kill" } else { "partition" }];
         let params = ScheduleParams {
@@ -327,7 +324,7 @@ impl Scenario {
 
     /// Moves many pages of cold values over slow but reliable links, after an outage or in layout
     /// changes. Restarts, full disks, barriers and reap rounds interrupt some of the transfers.
-    pub(super) fn with_transfers(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_transfers(mut self, rng: &mut Rng) -> Self {
         self.make_small(rng);
         let nemeses: [&[&str]; 5] =
             [&[], &[], &["membership"], &["membership", "kill"], &["kill", "disk-full"]];

@@ -9,7 +9,7 @@ use cartwheel_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Scenario, simulated_cluster::OTHER_BUCKET};
+use crate::{Scenario, simulated_cluster::OTHER_BUCKET};
 
 /// The replication factors to choose from.
 const SIZES: [u8; 8] = [1, 2, 2, 3, 4, 5, 7, Bucket::MAX_N];
@@ -55,7 +55,7 @@ struct Bounds {
 
 impl Scenario {
     /// Returns the buckets with which the cluster is bootstrapped.
-    pub(super) fn buckets(&self) -> Vec<Bucket> {
+    pub(crate) fn buckets(&self) -> Vec<Bucket> {
         let Self { cluster, clients, .. } = self;
         let spread = self.spread();
         let name = BucketName::new(OTHER_BUCKET).expect("a valid name");
@@ -91,20 +91,20 @@ impl Scenario {
     }
 
     /// Returns whether the workload stores keys in `bucket`.
-    pub(super) fn is_used(&self, bucket: &Bucket) -> bool {
+    pub(crate) fn is_used(&self, bucket: &Bucket) -> bool {
         let name = bucket.name.as_str();
         name == self.clients.workload.bucket() || (self.cluster.uses_other && name == OTHER_BUCKET)
     }
 
     /// Returns the spread of the workloads' buckets. By default, zones count wherever there are
     /// several, so that scenarios also cover the clusters in which an operator has to ask for that.
-    pub(super) fn spread(&self) -> Spread {
+    pub(crate) fn spread(&self) -> Spread {
         let default = if self.schedule.zones > 1 { Spread::Zone } else { Spread::Node };
         self.cluster.spread.unwrap_or(default)
     }
 
     /// Returns whether a request of the workload may need more than a majority of its owners.
-    pub(super) fn exceeds_majorities(&self) -> bool {
+    pub(crate) fn exceeds_majorities(&self) -> bool {
         let asked = self.clients.quorums.map_or(0, |quorums| quorums.max);
         self.buckets().iter().filter(|bucket| self.is_used(bucket)).any(|bucket| {
             let Bucket { n, r, w, strict_r, strict_w, .. } = *bucket;
@@ -113,7 +113,7 @@ impl Scenario {
     }
 
     /// Gives all buckets majority quorums, if the cluster has the nodes and zones for them.
-    pub(super) fn use_majorities(&mut self) {
+    pub(crate) fn use_majorities(&mut self) {
         if majority(self.cluster.n) <= self.bounds().domains {
             self.cluster.quorums = None;
             self.cluster.other_quorums = None;
@@ -122,7 +122,7 @@ impl Scenario {
 
     /// Draws any bucket settings and request quorums that the faults allow, unless the scenario
     /// depends on its own.
-    pub(super) fn vary_buckets(&mut self, rng: &mut Rng) {
+    pub(crate) fn vary_buckets(&mut self, rng: &mut Rng) {
         let asks_for_all = self.cluster.neighbours.is_some_and(|of| of.writes_all_ppm > 0);
         if self.cluster.quorums.is_some() || asks_for_all {
             return;
@@ -191,7 +191,7 @@ impl Bounds {
 
 impl RequestQuorums {
     /// Draws the quorum of one operation; `None` uses the bucket's default.
-    pub(super) fn draw(
+    pub(crate) fn draw(
         self,
         bucket: &Bucket,
         access: Access,

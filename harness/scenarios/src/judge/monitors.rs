@@ -10,27 +10,28 @@ use cartwheel_campaign::{
 use cartwheel_monitors::Guarantee;
 use cartwheel_simulator::{Property, Subject};
 
-use super::{Failure, Kind, Scenario, subject};
+use super::subject;
+use crate::{Failure, Kind, Scenario};
 
 /// The number of requests that exercised each monitor and met it, by its name.
-pub(super) type Exercised = BTreeMap<&'static str, u64>;
+pub(crate) type Exercised = BTreeMap<&'static str, u64>;
 
 /// Parses the name of a monitor.
-pub(super) fn parse_monitor(name: &str) -> Result<Guarantee, String> {
+pub(crate) fn parse_monitor(name: &str) -> Result<Guarantee, String> {
     let names: Vec<_> = Guarantee::ALL.iter().map(|guarantee| guarantee.name()).collect();
     Guarantee::named(name).ok_or_else(|| cartwheel_args::unknown_name("monitor", name, &names))
 }
 
 impl Scenario {
     /// Returns the scenario with these monitors besides its own.
-    pub(super) fn requiring(mut self, guarantees: &[Guarantee]) -> Self {
+    pub(crate) fn requiring(mut self, guarantees: &[Guarantee]) -> Self {
         self.require.extend(guarantees.iter().map(|guarantee| guarantee.name().to_owned()));
         self
     }
 
     /// Returns the monitors that run. Carts in registers have none, because their clients' merges
     /// bring removed items back.
-    pub(super) fn monitors(&self) -> Vec<Required> {
+    pub(crate) fn monitors(&self) -> Vec<Required> {
         if self.clients.workload.bucket() != CART_BUCKET {
             return Vec::new();
         }
@@ -43,7 +44,7 @@ impl Scenario {
 }
 
 /// Returns a monitor's first violation, with its addition as the subject.
-pub(super) fn failure(scenario: &Scenario, found: &Monitored) -> Option<Failure> {
+pub(crate) fn failure(scenario: &Scenario, found: &Monitored) -> Option<Failure> {
     let violation = found.violations.first()?;
     let seconds = violation.time_ns as f64 / 1e9;
     Some(Failure {

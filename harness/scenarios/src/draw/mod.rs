@@ -4,6 +4,14 @@
 //! some limits of the core so that they are reached. Schedules stay within the fault budget, so
 //! every failure is a bug.
 
+pub(crate) mod buckets;
+mod client_facing;
+#[cfg(test)]
+mod coverage;
+mod deployments;
+pub(crate) mod driver_limits;
+mod targeted;
+
 use std::{collections::BTreeMap, num::NonZeroU64};
 
 use cartwheel_campaign::{
@@ -16,8 +24,11 @@ use cartwheel_environment::{ZoneLatency, rng::Rng};
 use cartwheel_protocol::{Config, MAX_TREE_DEPTH, id::ClusterId};
 use cartwheel_simulator::{DiskSpeed, Neighbours, Network, Span};
 
-use super::scenario::{ClientPlan, ClusterPlan, Scenario};
-use crate::{STORE_EVERY, simulated_cluster::Reaping};
+use crate::{
+    STORE_EVERY,
+    scenario::{ClientPlan, ClusterPlan, Scenario},
+    simulated_cluster::Reaping,
+};
 
 /// The base label of the random streams for scenario generation.
 const STREAM: u64 = 0x5ce7_a210;
@@ -39,20 +50,20 @@ const SIZES: [(&str, &[usize]); 7] = [
 /// Byte limits of a page that are small enough for a few carts to exceed.
 const PAGE_BYTES: (&str, &[usize]) = ("page-bytes", &[1, 200, 400, 800, 2_000]);
 /// Sizes of a backlog of hints up to which objects are sent without offering their digests first.
-pub(super) const EAGER_BYTES: (&str, &[usize]) = ("eager-bytes", &[0, 0, 400, 2_000]);
+pub(crate) const EAGER_BYTES: (&str, &[usize]) = ("eager-bytes", &[0, 0, 400, 2_000]);
 /// Sizes from which a read compares digests, which the default leaves to larger carts.
 const DIGEST_READ_BYTES: (&str, &[usize]) = ("digest-read-bytes", &[1, 1, 200]);
 /// Limits on concurrent background work, with values that a few partitions exceed.
 const BATCHES: [(&str, &[usize]); 2] =
     [("catch-up-parallel", &[1, 2, 8]), ("anti-entropy-batch", &[3, 8, 64])];
 /// The core's peer selection settings, each with the values to choose from.
-pub(super) const CHOICES: [(&str, &[usize]); 3] =
+pub(crate) const CHOICES: [(&str, &[usize]); 3] =
     [("first-source", &[1, 2]), ("first-fallback", &[1, 2]), ("read-all-one-in", &[2, 4, 16])];
 
 /// Limits on the changes that run at once for one cart, low enough for additions to share them.
-pub(super) const SHARED_CHANGES: (&str, &[usize]) = ("max-running-shared", &[1, 2]);
+pub(crate) const SHARED_CHANGES: (&str, &[usize]) = ("max-running-shared", &[1, 2]);
 /// Limits with which a cart of one or two additions is large, and a few of them fill the window.
-pub(super) const LARGE_CARTS: [(&str, &[usize]); 2] =
+pub(crate) const LARGE_CARTS: [(&str, &[usize]); 2] =
     [("max-running-bytes", &[256, 32 << 10]), ("window-bytes", &[1, 400, 2_000])];
 /// Limits on the requests that wait for one key, which a burst exceeds.
 const WAITING: (&str, &[usize]) = ("max-waiting", &[2, 8]);
@@ -86,7 +97,7 @@ impl Scenario {
     }
 
     /// Generates a scenario with no other bucket settings than its faults call for.
-    pub(super) fn draw_with_usual_buckets(seed: u64) -> Self {
+    pub(crate) fn draw_with_usual_buckets(seed: u64) -> Self {
         let mut scenario = Self::draw_scheduled(seed);
         let mut rng = Rng::of(seed, STREAM + 44);
         scenario.clients.roams = rng.chance(0.5);
@@ -198,7 +209,7 @@ impl Scenario {
 
     /// Adds settings and attributes. In a few scenarios, two additions overflow a session token,
     /// which must still hold the latest.
-    pub(super) fn draw_lines(&mut self, rng: &mut Rng) {
+    pub(crate) fn draw_lines(&mut self, rng: &mut Rng) {
         let clients = &mut self.clients;
         clients.settings = rng.below(70) as u8;
         clients.attributes = rng.below(60) as u8;
@@ -271,7 +282,7 @@ impl Scenario {
     }
 
     /// Puts the zones of half of the scenarios apart, by up to the width of an ocean.
-    pub(super) fn maybe_separate_zones(&mut self, rng: &mut Rng) {
+    pub(crate) fn maybe_separate_zones(&mut self, rng: &mut Rng) {
         if rng.chance(0.5) {
             let max_ms = if rng.chance(0.5) { 20 } else { 150 };
             let pairs = 0..ZoneLatency::pairs(self.schedule.zones);
@@ -300,7 +311,7 @@ impl Scenario {
 
     /// Stores half of the carts in a bucket with a higher N, which tolerates at least as many lost
     /// disks. Single-zone clusters only, because the larger quorum would need all three zones.
-    pub(super) fn use_second_bucket(&mut self, rng: &mut Rng) {
+    pub(crate) fn use_second_bucket(&mut self, rng: &mut Rng) {
         let cluster = &mut self.cluster;
         let has_own_quorums = cluster.quorums.is_some() || cluster.neighbours.is_some();
         if self.schedule.zones == 1 && cluster.n < MAX_N && !has_own_quorums {
@@ -310,7 +321,7 @@ impl Scenario {
     }
 
     /// Generates a scenario with scheduled faults and no adversary.
-    pub(super) fn draw_scheduled(seed: u64) -> Self {
+    pub(crate) fn draw_scheduled(seed: u64) -> Self {
         let mut rng = Rng::of(seed, STREAM);
         let nodes = rng.between(4, 9) as usize;
         let zones = if rng.chance(0.25) { 3 } else { 1 };
@@ -407,7 +418,7 @@ fn has_registers(seed: u64) -> bool {
 }
 
 /// Sets each of these limits, with probability one half, to one of its values.
-pub(super) fn draw_limits(limits: &[(&str, &[usize])], rng: &mut Rng) -> BTreeMap<String, usize> {
+pub(crate) fn draw_limits(limits: &[(&str, &[usize])], rng: &mut Rng) -> BTreeMap<String, usize> {
     let draw = |(name, values): &(&str, &[usize])| {
         let value = if rng.chance(0.5) { rng.pick(values) } else { None };
         Some(((*name).to_owned(), *value?))
@@ -476,7 +487,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
 /// Returns the nemeses that a seed's schedule may include. A schedule is too short to recover from
 /// `overload`, `wait` excludes other disk faults, and every simulated crash already has the effect
 /// of `power`.
-pub(super) fn drawn_nemeses() -> impl Iterator<Item = &'static Nemesis> {
+pub(crate) fn drawn_nemeses() -> impl Iterator<Item = &'static Nemesis> {
     NEMESES.iter().copied().filter(|nemesis| {
         nemesis.runs_on(PlatformKind::Simulator)
             && ![Nemesis::OVERLOAD, Nemesis::WAIT, Nemesis::POWER].contains(nemesis)
@@ -484,7 +495,7 @@ pub(super) fn drawn_nemeses() -> impl Iterator<Item = &'static Nemesis> {
 }
 
 /// Returns the drawn nemeses that a default campaign lacks.
-pub(super) fn rare_nemeses() -> Vec<&'static Nemesis> {
+pub(crate) fn rare_nemeses() -> Vec<&'static Nemesis> {
     drawn_nemeses().filter(|nemesis| !Nemesis::DEFAULT.contains(nemesis)).collect()
 }
 

@@ -14,14 +14,12 @@ use cartwheel_campaign::{
 use cartwheel_environment::rng::Rng;
 use cartwheel_simulator::{DiskSpeed, Network, Span};
 
-use super::{
-    BucketQuorums, Scenario,
-    draw::{CHOICES, SHARED_CHANGES, draw_limits},
-};
+use super::{CHOICES, SHARED_CHANGES, draw_limits};
+use crate::{BucketQuorums, Scenario};
 
 impl Scenario {
     /// Partitions the network again and again, while clients write on all sides.
-    pub(super) fn with_partitions(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_partitions(mut self, rng: &mut Rng) -> Self {
         let mut nemeses = vec![Nemesis::PARTITION; 4];
         nemeses.extend(rng.pick(&[Nemesis::PARTITION, Nemesis::KILL, Nemesis::PAUSE]));
         // Each outlasts the timeout of a write. Overlapping ones would soon cut every link.
@@ -33,7 +31,7 @@ impl Scenario {
     }
 
     /// Changes the membership again and again. Some changes overlap a partition or a crash.
-    pub(super) fn with_membership_changes(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_membership_changes(mut self, rng: &mut Rng) -> Self {
         let others = [Nemesis::MEMBERSHIP, Nemesis::MEMBERSHIP, Nemesis::PARTITION, Nemesis::KILL];
         let mut nemeses = vec![Nemesis::MEMBERSHIP];
         nemeses.extend(rng.pick(&others));
@@ -46,7 +44,7 @@ impl Scenario {
     }
 
     /// Lets a few sessions read one replica after another, while replication is often late.
-    pub(super) fn with_lagging_owners(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_lagging_owners(mut self, rng: &mut Rng) -> Self {
         self.judge_clients(Vec::new(), 1_000, None, rng);
         let Self { cluster, clients, schedule, .. } = &mut self;
         schedule.time_limit_ms = 4_000;
@@ -65,7 +63,7 @@ impl Scenario {
     /// Keeps carts at a low limit, while late messages make clients hedge. One attempt may then
     /// store an addition that another is refused.
     /// The network duplicates nothing, which would allow a definite refusal to be wrong.
-    pub(super) fn with_full_carts(self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_full_carts(self, rng: &mut Rng) -> Self {
         let mut scenario = self.with_lagging_owners(rng);
         let Self { cluster, clients, schedule, .. } = &mut scenario;
         cluster.quorums = None;
@@ -84,7 +82,7 @@ impl Scenario {
 
     /// Lets many clients change one cart on slow disks, so that requests of every kind wait in the
     /// same queues.
-    pub(super) fn with_hot_cart(mut self, rng: &mut Rng) -> Self {
+    pub(crate) fn with_hot_cart(mut self, rng: &mut Rng) -> Self {
         self.judge_clients(Vec::new(), 1_000, None, rng);
         let Self { cluster, clients, schedule, .. } = &mut self;
         schedule.time_limit_ms = 1_500;

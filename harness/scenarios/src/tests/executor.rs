@@ -131,7 +131,7 @@ fn bursts_are_recorded_and_an_overload_adds_a_bounded_number() {
 
 /// Runs the schedule of the control of `wait` on simulated nodes, after applying `edit` to it.
 fn campaign_with_wait(mix: Mix, edit: impl FnOnce(&mut Vec<Planned>, &mut Wait)) -> Results {
-    let control = include_str!("../../../tests/system/controls/skip-wait.json");
+    let control = include_str!("../../../../tests/system/controls/skip-wait.json");
     let mut schedule: Schedule = serde_json::from_str(control).expect("a schedule");
     let mut others = Vec::new();
     let Fault::Wait(wait) = &mut schedule.faults[0].fault else { panic!("{schedule:?}") };

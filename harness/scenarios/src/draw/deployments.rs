@@ -13,7 +13,7 @@ use cartwheel_simulator::{
     deployment::{Action, Seed, Step},
 };
 
-use super::Scenario;
+use crate::Scenario;
 
 /// The service that suffers the faults.
 const OWN: u8 = 1;
@@ -93,7 +93,7 @@ struct Planner<'a> {
 
 impl Scenario {
     /// Draws the steps of a deployment. Those of a clone come from `clone_rng`.
-    pub(super) fn draw_deployment(&mut self, rng: &mut Rng, clone_rng: &mut Rng) {
+    pub(crate) fn draw_deployment(&mut self, rng: &mut Rng, clone_rng: &mut Rng) {
         let mut planner = Planner {
             rng,
             now_ms: 0,
@@ -131,7 +131,7 @@ impl Scenario {
     }
 
     /// Returns the settings of the deployment's clusters. Only membership needs to be quick.
-    pub(super) fn deployment_settings(&self, mutant: Option<Mutant>) -> Settings {
+    pub(crate) fn deployment_settings(&self, mutant: Option<Mutant>) -> Settings {
         let network = self.cluster.network.unwrap_or(Network::SOUND);
         Settings {
             forks: self.fork.iter().map(|fork| (fork.from_us, fork.number)).collect(),

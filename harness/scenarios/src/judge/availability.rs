@@ -22,30 +22,30 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::{Cluster as Simulation, DiskSpeed, Network, Span};
 
-use super::Scenario;
+use crate::Scenario;
 
 /// The availability of one run.
 #[derive(Debug, Default)]
-pub(super) struct Availability {
+pub(crate) struct Availability {
     /// All writes.
-    pub(super) writes: Vec<Write>,
+    pub(crate) writes: Vec<Write>,
     /// A description of the writes that failed without an excuse, if there are any.
-    pub(super) refused: Option<String>,
+    pub(crate) refused: Option<String>,
 }
 
 /// One write, and the rules that required it to succeed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Write {
-    pub(super) invoked: Duration,
+pub(crate) struct Write {
+    pub(crate) invoked: Duration,
     /// Whether it had to succeed.
-    pub(super) is_judged: bool,
+    pub(crate) is_judged: bool,
     /// Whether only the rule for sloppy quorums required that.
-    pub(super) needs_sloppy_rule: bool,
+    pub(crate) needs_sloppy_rule: bool,
 }
 
 impl Availability {
     /// Judges the complete history of a run.
-    pub(super) fn of(scenario: &Scenario, simulation: &Simulation, history: &History) -> Self {
+    pub(crate) fn of(scenario: &Scenario, simulation: &Simulation, history: &History) -> Self {
         let Some(quorums) = scenario.quorums() else {
             return Self { writes: unjudged(history.outline()).collect(), refused: None };
         };
@@ -100,13 +100,13 @@ impl Write {
 impl Scenario {
     /// Whether write availability can be checked. That requires fallbacks, and neither an adversary
     /// nor slow shards, whose faults are not in the history.
-    pub(super) fn must_be_writable(&self) -> bool {
+    pub(crate) fn must_be_writable(&self) -> bool {
         let has_delays = self.cluster.driver.is_some_and(|driver| driver.has_delays());
         self.cluster.fallbacks && self.cluster.adversary.is_none() && !has_delays
     }
 
     /// Whether carts reach their limit, which excuses additions but not removals.
-    pub(super) fn has_full_carts(&self) -> bool {
+    pub(crate) fn has_full_carts(&self) -> bool {
         self.cluster.limits.contains_key("max-cart-entries")
     }
 
@@ -160,7 +160,7 @@ impl Scenario {
 }
 
 /// Whether an event belongs to a write that may add an item.
-pub(super) fn adds(event: &Event) -> bool {
+pub(crate) fn adds(event: &Event) -> bool {
     matches!(event.f.as_str(), "add" | "change")
 }
 

@@ -3,7 +3,7 @@
 use cartwheel_environment::rng::Rng;
 use cartwheel_simulator::{DriverSettings, StoreSettings};
 
-use super::Scenario;
+use crate::Scenario;
 
 /// Only the seeds that are multiples of this number have a store with small sizes and audits, which
 /// take time. The others have a node's sizes.
@@ -11,7 +11,7 @@ pub const STORE_EVERY: u64 = 3;
 
 impl Scenario {
     /// Draws the limits of the shards' turns, and gives some scenarios a small store.
-    pub(super) fn draw_driver(&mut self, rng: &mut Rng) {
+    pub(crate) fn draw_driver(&mut self, rng: &mut Rng) {
         let adversary = self.cluster.adversary.unwrap_or_default();
         let has_cold_values = self.cluster.cold_values_per_s.is_some();
         // A slow shard rightly refuses writes, repeats transfers and delays expiry.

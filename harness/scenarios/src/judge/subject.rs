@@ -5,25 +5,24 @@ use cartwheel_checker::{Event, EventType, Value, cart::CartValue, cas_register::
 use cartwheel_protocol::key::RecordKey;
 use cartwheel_simulator::Subject;
 
-use super::Scenario;
-use crate::simulated_cluster::key_of;
+use crate::{Scenario, simulated_cluster::key_of};
 
 /// Traces a whole cart. The entry id 0 matches nothing, so only the key's steps are recorded.
-pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {
+pub(crate) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {
     let key = key_of(scenario.clients.workload.bucket(), cart, scenario.cluster.uses_other);
     let partition = scenario.settings(None).partitions.of(&key);
     Subject { key: RecordKey { partition, key }, entry: 0, until_us: u64::MAX }
 }
 
 /// Traces a register until the non-linearizable operation has completed.
-pub(super) fn of_register(scenario: &Scenario, violation: &Violation) -> Option<Subject> {
+pub(crate) fn of_register(scenario: &Scenario, violation: &Violation) -> Option<Subject> {
     let Value::Int(key) = violation.key else { return None };
     let until_us = violation.operation.completed?.time_ns as u64 / 1_000;
     Some(Subject { until_us, ..of_cart(scenario, &Workload::register_name(key)) })
 }
 
 /// Traces the addition with this `add_id`.
-pub(super) fn of_addition(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
+pub(crate) fn of_addition(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
     let cart = events.iter().find_map(|event| added(event).filter(|(_, id)| id == add_id))?.0;
     let entry = parse_add_id(add_id).ok()?.0;
     Some(Subject { entry, ..of_cart(scenario, &cart) })
@@ -31,7 +30,7 @@ pub(super) fn of_addition(scenario: &Scenario, events: &[Event], add_id: &str) -
 
 /// Traces an addition until the first strict read that misses it after its acknowledgement. Later
 /// reads would only add noise.
-pub(super) fn of_stale_read(
+pub(crate) fn of_stale_read(
     scenario: &Scenario,
     events: &[Event],
     add_id: &str,
@@ -51,7 +50,7 @@ pub(super) fn of_stale_read(
 }
 
 /// Traces an addition until its client is told that it failed.
-pub(super) fn of_refusal(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
+pub(crate) fn of_refusal(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
     let mut failed = events.iter().filter(|event| event.event_type == EventType::Fail);
     let refusal = failed.find(|event| added(event).is_some_and(|(_, id)| id == add_id))?;
     Some(Subject {

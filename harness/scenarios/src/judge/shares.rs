@@ -30,7 +30,7 @@ pub struct Shares([Share; MEASURES.len()]);
 
 impl Shares {
     /// Returns the shares of a run that has reached its end.
-    pub(super) fn of(
+    pub(crate) fn of(
         writes: &[Write],
         faults: &[FaultInterval],
         judgement: &Judgement,

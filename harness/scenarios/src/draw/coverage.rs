@@ -26,7 +26,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::{Network, Observed, Span};
 
-use super::{Scenario, play::play_with, simulated_cluster::OTHER_BUCKET};
+use crate::{Scenario, play::play_with, simulated_cluster::OTHER_BUCKET};
 
 /// The number of seeds that must produce everything.
 const MAX_SEEDS: u64 = 600;
@@ -172,7 +172,7 @@ fn seeds_produce_every_variant_and_cross_every_threshold() {
             return;
         }
     }
-    panic!("{MAX_SEEDS} seeds lack the variants {variants:?} and sizes {sizes:?}: extend draw.rs");
+    panic!("{MAX_SEEDS} seeds lack the variants {variants:?} and sizes {sizes:?}: extend draw/");
 }
 
 #[test]
