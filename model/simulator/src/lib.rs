@@ -58,9 +58,9 @@ mod store;
 pub use cartwheel_properties::{Behaviour, Property, Share, Violation, panics};
 pub use cluster::{
     BarrierCall, Cluster, Counts, Observed, REPLICATION_PATHS,
-    entry_trace::{EntryEvent, Subject},
     network::{Cut, Link, Traffic},
     scripted,
+    traces::entry_trace::{EntryEvent, Subject},
 };
 pub use event::RequestOutcome;
 pub use host::with_node_names;

@@ -1,40 +1,24 @@
 //! The simulated cluster and its event loop.
 //!
-//! The other modules extend [`Cluster`] by concern: `calls`, `turns` and `shard_io` run the
-//! shards, `control_io` runs membership, `steps` the fsyncs, `links` and `peers` connect the nodes,
-//! `nodes` and `adversary` inject faults, `operator` runs administrative commands, `commands`,
-//! `requests`, `neighbours`, `barriers`, `expiry` and `upgrades` add inputs, and `liveness` runs
-//! clones.
+//! The other modules extend [`Cluster`] by concern: `io` runs the shards and membership, `links`
+//! and `peers` connect the nodes, `faults` injects faults, `operator` runs administrative commands,
+//! `inputs` adds requests and commands, `liveness` runs clones, and `traces` explains a failure.
 //!
 //! Two parts stand apart. The `network` knows nothing of the nodes, and the `checks` see them
 //! read-only.
 
-mod adversary;
-mod barriers;
-mod calls;
 mod checks;
-mod clocks;
-mod commands;
-mod control_io;
-pub(crate) mod entry_trace;
-mod expiry;
+mod faults;
+mod inputs;
+mod io;
 mod links;
 mod liveness;
-mod member_trace;
-mod neighbours;
 pub(crate) mod network;
-mod new_buckets;
-mod nodes;
 mod operator;
 mod peers;
 mod quiet;
-mod requests;
 pub mod scripted;
-mod shard_io;
-mod stalls;
-mod steps;
-mod turns;
-mod upgrades;
+pub(crate) mod traces;
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -55,16 +39,16 @@ use cartwheel_protocol::{
     wire_version::BASE_VERSION,
 };
 
-pub use self::barriers::BarrierCall;
+pub use self::inputs::barriers::BarrierCall;
 use self::{
-    adversary::AdversaryState,
-    barriers::Barriers,
     checks::Ghost,
-    entry_trace::Watch,
-    expiry::Expiries,
+    faults::adversary::AdversaryState,
+    inputs::{barriers::Barriers, expiry::Expiries},
     liveness::Outages,
     network::Network,
     scripted::{Hook, Signal},
+    traces::entry_trace::Watch,
+    traces::member_trace::MemberTrace,
 };
 use crate::{
     event::{Envelope, Event, Events, RequestOutcome, Run},
@@ -100,7 +84,7 @@ pub struct Cluster {
     unexpected_errors: Vec<String>,
     adversary: AdversaryState,
     pub(crate) watched: Option<Watch>,
-    member_trace: Option<member_trace::MemberTrace>,
+    member_trace: Option<MemberTrace>,
     ghost: Ghost,
     outages: Outages,
     barriers: Barriers,

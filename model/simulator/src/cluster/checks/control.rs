@@ -30,7 +30,7 @@ use cartwheel_protocol::{
 
 use super::{Checks, ghost::ProcessGhost};
 use crate::{
-    cluster::{member_trace::describe_input, upgrades::NEXT},
+    cluster::{inputs::upgrades::NEXT, traces::member_trace::describe_input},
     disk::{decode_peers, progress_of},
     event::Run,
 };

@@ -38,8 +38,10 @@ pub(super) use self::{
     views::Known,
 };
 use super::{
-    Cluster, Counts, commands::SPARE_BUCKET, entry_trace::shows, member_trace::MemberTrace,
-    new_buckets::template_of,
+    Cluster, Counts,
+    faults::new_buckets::template_of,
+    inputs::commands::SPARE_BUCKET,
+    traces::{entry_trace::shows, member_trace::MemberTrace},
 };
 use crate::{
     Settings,

@@ -12,7 +12,7 @@ use cartwheel_protocol::{
 };
 
 use super::Checks;
-use crate::cluster::neighbours;
+use crate::cluster::inputs::neighbours;
 
 /// A pending client write that an owner coordinates.
 #[derive(Clone, Debug)]

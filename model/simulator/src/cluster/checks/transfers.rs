@@ -21,7 +21,7 @@ use super::{Checks, object_of};
 use crate::{
     cluster::{
         Counts,
-        neighbours::{COLD_VALUE_BYTES, FIRST_COLD_ID},
+        inputs::neighbours::{COLD_VALUE_BYTES, FIRST_COLD_ID},
     },
     event::Envelope,
 };

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
 };
 
 use super::Checks;
-use crate::cluster::upgrades::is_new;
+use crate::cluster::inputs::upgrades::is_new;
 
 impl Checks<'_> {
     /// Before a node begins a ballot, records whom it suspects, and a member, draining node or

@@ -16,7 +16,7 @@ use cartwheel_protocol::{
 use super::progress::PATIENCE_US;
 use crate::{
     Cut, Link,
-    cluster::{Cluster, checks::object_of, requests::unique_id},
+    cluster::{Cluster, checks::object_of, inputs::requests::unique_id},
 };
 
 /// The partition of the missed write.

@@ -16,14 +16,14 @@ use cartwheel_protocol::{
     },
 };
 
-use super::{Cluster, FollowUp, Observed, Purpose, scripted::Signal};
 use crate::{
+    cluster::{Cluster, FollowUp, Observed, Purpose, scripted::Signal},
     event::{Event, Run},
     host::Process,
 };
 
 /// The cluster, as the control thread of one node sees it during one call.
-pub(super) struct ControlIo<'a> {
+pub(crate) struct ControlIo<'a> {
     cluster: &'a mut Cluster,
     run: Run,
     /// Whether a gossip period has begun.
@@ -36,7 +36,7 @@ pub(super) struct ControlIo<'a> {
 
 impl Cluster {
     /// Starts the membership of a new process.
-    pub(super) fn start_control(&mut self, host: usize) {
+    pub(crate) fn start_control(&mut self, host: usize) {
         let me = self.hosts[host].id();
         let saved = self.hosts[host].disk.saved();
         self.checks().note_control_start(host);
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// Gives an event to a node's control thread, unless the node is down.
-    pub(super) fn control(&mut self, host: usize, event: ControlEvent) {
+    pub(crate) fn control(&mut self, host: usize, event: ControlEvent) {
         self.checks().note_control_event(host, &event);
         self.call_control(host, |control, io| {
             let Some(control) = control else { return };
@@ -57,7 +57,7 @@ impl Cluster {
     }
 
     /// Lets a control thread fire its timers. Returns whether a gossip period has begun.
-    pub(super) fn fire_member_timers(&mut self, of: Run) -> bool {
+    pub(crate) fn fire_member_timers(&mut self, of: Run) -> bool {
         let now_us = self.now_us;
         let Some(process) = self.process_of(of) else { return false };
         process.wakeups_us.retain(|at_us| *at_us > now_us);
@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     /// Runs `call` on a node's driver, which meanwhile leaves the cluster, and checks the outcome.
-    pub(super) fn call_control(
+    pub(crate) fn call_control(
         &mut self,
         host: usize,
         call: impl FnOnce(&mut Option<Control>, &mut ControlIo<'_>),

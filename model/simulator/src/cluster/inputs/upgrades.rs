@@ -14,8 +14,10 @@ use cartwheel_protocol::{
     wire_version::{BASE_VERSION, Formats},
 };
 
-use super::{Cluster, Purpose};
-use crate::host::Host;
+use crate::{
+    cluster::{Cluster, Purpose},
+    host::Host,
+};
 
 /// The probability of a rollback just before the command is staged, when every peer has seen the
 /// node with the next version.
@@ -32,24 +34,24 @@ const UPGRADE_WHILE_DOWN: f64 = 0.1;
 const FIRST_UPGRADE: u128 = 1 << 99;
 
 /// The versions that an upgraded node supports.
-pub(super) const NEXT: Formats =
+pub(crate) const NEXT: Formats =
     Formats { newest: Formats::SUPPORTED.newest + 1, ..Formats::SUPPORTED };
 
 impl Cluster {
     /// Returns the wire versions that a host's binary supports.
-    pub(super) fn formats(&self, host: usize) -> Formats {
+    pub(crate) fn formats(&self, host: usize) -> Formats {
         let is_upgraded = self.settings.upgrades() && !self.hosts[host].has_old_binary;
         if is_upgraded { NEXT } else { Formats::SUPPORTED }
     }
 
     /// Returns the command that raises the cluster to the newest version of this run.
-    pub(super) fn upgrade_command(&self) -> Command {
+    pub(crate) fn upgrade_command(&self) -> Command {
         Command::Upgrade(if self.settings.upgrades() { NEXT } else { Formats::SUPPORTED }.newest)
     }
 
     /// Stages the upgrade of a cluster that has begun with the base version, once that is due. In a
     /// rolling upgrade, the adversary chooses the time instead.
-    pub(super) fn maybe_leave_base_version(&mut self, host: usize) {
+    pub(crate) fn maybe_leave_base_version(&mut self, host: usize) {
         let is_due = self.settings.driver.upgrade_at_us().is_some_and(|at_us| at_us <= self.now_us);
         if is_due
             && !self.settings.upgrades()
@@ -63,7 +65,7 @@ impl Cluster {
     }
 
     /// Takes a random step of the upgrade, as an operator who works through the node on `host`.
-    pub(super) fn advance_upgrade(&mut self, host: usize) {
+    pub(crate) fn advance_upgrade(&mut self, host: usize) {
         let mut rng = self.random(Purpose::Adversary, host as u64);
         let old: Vec<usize> =
             (0..self.hosts.len()).filter(|at| self.hosts[*at].has_old_binary).collect();
@@ -87,7 +89,7 @@ impl Cluster {
 
     /// Gives a node the new binary, if it has the old one. A node that another fault has stopped
     /// stays down.
-    pub(super) fn upgrade(&mut self, host: usize) {
+    pub(crate) fn upgrade(&mut self, host: usize) {
         if !std::mem::take(&mut self.hosts[host].has_old_binary) {
             return;
         }
@@ -100,7 +102,7 @@ impl Cluster {
 
     /// Stops an upgraded node and gives it the old binary, with which it starts unless it
     /// `stays_down`. Returns `false` and does nothing while an earlier rollback keeps a node down.
-    pub(super) fn maybe_roll_back(&mut self, host: usize, stays_down: bool) -> bool {
+    pub(crate) fn maybe_roll_back(&mut self, host: usize, stays_down: bool) -> bool {
         let is_one_down = self.hosts.iter().any(|at| at.awaits_upgrade);
         let at = &self.hosts[host];
         if is_one_down || self.adversary.is_retired || at.has_old_binary || !at.is_responsive() {
@@ -117,7 +119,7 @@ impl Cluster {
     }
 
     /// Whether a host's binary can decode its saved view and vote. The old binary is this build.
-    pub(super) fn can_open_store(&self, host: usize) -> bool {
+    pub(crate) fn can_open_store(&self, host: usize) -> bool {
         let at = &self.hosts[host];
         !at.has_old_binary
             || at.disk.saved().is_none_or(|saved| {
@@ -126,12 +128,12 @@ impl Cluster {
     }
 
     /// Whether the node on `host` refuses the one on `peer`, whose binary is older than its view.
-    pub(super) fn is_too_old(&self, peer: usize, host: usize) -> bool {
+    pub(crate) fn is_too_old(&self, peer: usize, host: usize) -> bool {
         self.hosts[peer].has_old_binary && self.hosts[host].uses_next_version()
     }
 
     /// Closes a node's connections to the peers that it now refuses.
-    pub(super) fn disconnect_old_peers(&mut self, host: usize) {
+    pub(crate) fn disconnect_old_peers(&mut self, host: usize) {
         for peer in 0..self.hosts.len() {
             if self.is_too_old(peer, host) {
                 self.disconnect(host, peer);
@@ -143,20 +145,20 @@ impl Cluster {
 
 impl Host {
     /// Whether the node runs, and has staged a command that the old binary lacks.
-    pub(super) fn has_staged_upgrade(&self) -> bool {
+    pub(crate) fn has_staged_upgrade(&self) -> bool {
         let process = self.process.as_ref();
         process.is_some_and(|process| process.membership.staged().any(|of| is_new(&of.change)))
     }
 
     /// Whether the node runs, and its view has the next version.
-    pub(super) fn uses_next_version(&self) -> bool {
+    pub(crate) fn uses_next_version(&self) -> bool {
         let view = self.process.as_ref().and_then(|of| of.membership.view());
         view.is_some_and(|view| view.wire_version() == NEXT.newest)
     }
 }
 
 /// Whether the old binary lacks a change's command. The core's own answer is under test.
-pub(super) fn is_new(change: &StagedChange) -> bool {
+pub(crate) fn is_new(change: &StagedChange) -> bool {
     let StagedChange::Change { command, .. } = change else { return false };
     *command == Command::Upgrade(NEXT.newest)
 }

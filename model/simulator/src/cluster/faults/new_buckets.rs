@@ -14,11 +14,13 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::{
-    Cluster, Purpose,
-    requests::{TIMEOUT_MS, small_addition, unique_id},
+use crate::{
+    cluster::{
+        Cluster, Purpose,
+        inputs::requests::{TIMEOUT_MS, small_addition, unique_id},
+    },
+    event::{Event, Run, TargetedFault},
 };
-use crate::event::{Event, Run, TargetedFault};
 
 /// A new bucket's name is this prefix and the name of its template.
 const PREFIX: &str = "new-";
@@ -27,7 +29,7 @@ const KEYS: u64 = 8;
 
 impl Cluster {
     /// Sometimes returns the creation of a bucket that the node on `host` does not know.
-    pub(super) fn maybe_create_bucket(&self, host: usize, rng: &mut Rng) -> Option<Command> {
+    pub(crate) fn maybe_create_bucket(&self, host: usize, rng: &mut Rng) -> Option<Command> {
         if !self.creates_buckets() || rng.chance(0.25) {
             return None;
         }
@@ -40,7 +42,7 @@ impl Cluster {
 
     /// Schedules a write to each new bucket in the `view` that a node has adopted, if another node
     /// does not know that bucket yet.
-    pub(super) fn plan_early_writes(&mut self, of: Run, view: &View) {
+    pub(crate) fn plan_early_writes(&mut self, of: Run, view: &View) {
         if !self.creates_buckets() {
             return;
         }
@@ -57,7 +59,7 @@ impl Cluster {
     }
 
     /// Sends the node on `host` a write to the new bucket of a template.
-    pub(super) fn write_to_new_bucket(&mut self, host: usize, template: usize) {
+    pub(crate) fn write_to_new_bucket(&mut self, host: usize, template: usize) {
         let mut rng = self.random(Purpose::Adversary, host as u64);
         let template = &self.settings.buckets[template];
         let id = unique_id(self.requests);
@@ -82,7 +84,7 @@ impl Cluster {
 }
 
 /// Returns the template of the bucket `name` among the `initial` buckets, if it is a new bucket.
-pub(super) fn template_of<'a>(name: &BucketName, initial: &'a [Bucket]) -> Option<&'a Bucket> {
+pub(crate) fn template_of<'a>(name: &BucketName, initial: &'a [Bucket]) -> Option<&'a Bucket> {
     let template = name.as_str().strip_prefix(PREFIX)?;
     initial.iter().find(|bucket| bucket.name.as_str() == template)
 }

@@ -249,7 +249,7 @@ impl Watch {
 }
 
 /// Describes an input of a shard on `host`.
-pub(super) fn describe(host: usize, input: &Input) -> String {
+pub(crate) fn describe(host: usize, input: &Input) -> String {
     if let Input::Request { number, request } = input {
         return format!("request {} {request}", name(host, *number));
     }

@@ -13,18 +13,18 @@ use cartwheel_protocol::{
     membership::ClusterTime, queue::Call, record::Stored, request::Response,
 };
 
-use super::{
-    Cluster, Observed, adversary::RELEASE_AT_VIEW, checks::ShardGhost, entry_trace,
-    scripted::Signal,
-};
 use crate::{
+    cluster::{
+        Cluster, Observed, checks::ShardGhost, faults::adversary::RELEASE_AT_VIEW,
+        scripted::Signal, traces::entry_trace,
+    },
     event::{Envelope, Event, Run},
     host::{Process, Shard},
     settings::WAITING_BYTES,
 };
 
 /// The cluster, as one of its shards sees it.
-pub(super) struct ShardIo<'a> {
+pub(crate) struct ShardIo<'a> {
     cluster: &'a mut Cluster,
     run: Run,
     shard: u16,
@@ -44,7 +44,7 @@ struct Step {
 }
 
 impl<'a> ShardIo<'a> {
-    pub(super) fn new(cluster: &'a mut Cluster, run: Run, shard: u16) -> Self {
+    pub(crate) fn new(cluster: &'a mut Cluster, run: Run, shard: u16) -> Self {
         Self { cluster, run, shard, step: Step::default() }
     }
 

@@ -7,12 +7,11 @@ use cartwheel_protocol::{
     shard_of,
 };
 
-use super::Cluster;
-use crate::event::RequestOutcome;
+use crate::{cluster::Cluster, event::RequestOutcome};
 
 impl Cluster {
     /// Passes the request with the client's `number` to its shard.
-    pub(super) fn accept_request(&mut self, to: usize, number: u64, mut request: Request) {
+    pub(crate) fn accept_request(&mut self, to: usize, number: u64, mut request: Request) {
         let refusal = self.admit(to, &mut request).err();
         self.note_admission(to, number, refusal);
         if let Some(refusal) = refusal {
@@ -46,7 +45,7 @@ impl Cluster {
 
     /// Checks and sends one call's response. The checks thus see each call of a shared change, with
     /// the quorum that it asked for.
-    pub(super) fn answer(&mut self, host: usize, call: &Call<u64>, response: Response) {
+    pub(crate) fn answer(&mut self, host: usize, call: &Call<u64>, response: Response) {
         self.checks().check_response(call.client, &response);
         self.check(|checks| checks.check_refusal(&call.request, &response));
         if let Some(process) = &mut self.hosts[host].process {

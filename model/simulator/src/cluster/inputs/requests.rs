@@ -18,16 +18,16 @@ use cartwheel_protocol::{
     vector_clock::{Actor, Dot, VersionVector},
 };
 
-use super::{Cluster, commands::SPARE_BUCKET};
-use crate::settings::EPOCH_US;
+use super::commands::SPARE_BUCKET;
+use crate::{cluster::Cluster, settings::EPOCH_US};
 
 /// The probability of each kind of mistake in a request.
 const MISTAKE: f64 = 0.06;
 /// The timeout of a request, in milliseconds.
-pub(super) const TIMEOUT_MS: u32 = 500;
+pub(crate) const TIMEOUT_MS: u32 = 500;
 /// The timestamp of the entries' ids. It is almost as far ahead as nodes allow, so that the ids
 /// stay above those of the workloads, and above every reap floor.
-pub(super) const ID_TIME_MS: u64 = EPOCH_US / 1_000 + MAX_ID_LEAD_MS - 60_000;
+pub(crate) const ID_TIME_MS: u64 = EPOCH_US / 1_000 + MAX_ID_LEAD_MS - 60_000;
 /// The distance between the timestamps of late additions, in milliseconds.
 const LATE_STEP_MS: u64 = 200;
 /// The number of recent timestamps among which a late write chooses.
@@ -35,7 +35,7 @@ const LATE_STEPS: u64 = 12;
 
 impl Cluster {
     /// Sends a random request to the node on `host`.
-    pub(super) fn send_unusual_request(&mut self, host: usize, rng: &mut Rng) {
+    pub(crate) fn send_unusual_request(&mut self, host: usize, rng: &mut Rng) {
         let Some(bucket) = rng.pick(&self.settings.buckets) else { return };
         let name = if rng.chance(0.2) {
             BucketName::new(SPARE_BUCKET).expect("a valid name")
@@ -58,7 +58,7 @@ impl Cluster {
 
     /// Sends the node on `host` a put, or a batch of additions or cancellations. An add id depends
     /// only on its timestamp, so most additions are retries, and some were cancelled and reaped.
-    pub(super) fn send_late_write(&mut self, host: usize, rng: &mut Rng) {
+    pub(crate) fn send_late_write(&mut self, host: usize, rng: &mut Rng) {
         let Some(bucket) = rng.pick(&self.settings.buckets) else { return };
         let operation = match bucket.kind {
             Kind::Cart => {
@@ -83,7 +83,7 @@ impl Cluster {
 }
 
 /// Returns the first of 65,536 ids that belong to a request. Their order is not that of requests.
-pub(super) fn unique_id(number: u64) -> u128 {
+pub(crate) fn unique_id(number: u64) -> u128 {
     AddId::first_at(ID_TIME_MS).0 + (u128::from(number.reverse_bits()) << 16)
 }
 
@@ -132,7 +132,7 @@ fn change(bucket: &Bucket, id: u128, rng: &mut Rng) -> Operation {
     Operation::Change { cancel: cancel.into(), add: add.into(), context: None }
 }
 
-pub(super) fn small_addition(id: u128) -> Addition {
+pub(crate) fn small_addition(id: u128) -> Addition {
     Addition::new(AddId(id), "s", 1)
 }
 

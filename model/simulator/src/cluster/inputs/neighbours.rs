@@ -16,11 +16,14 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 
-use super::{Cluster, Purpose, requests::ID_TIME_MS};
-use crate::settings::Neighbours;
+use super::requests::ID_TIME_MS;
+use crate::{
+    cluster::{Cluster, Purpose},
+    settings::Neighbours,
+};
 
 /// The ids of the neighbours' additions. None is ever retried.
-pub(super) const IDS: Range<u128> = {
+pub(crate) const IDS: Range<u128> = {
     let first = AddId::first_at(ID_TIME_MS + 1).0;
     first..first + (1 << 64)
 };
@@ -31,14 +34,14 @@ const STRICT: f64 = 0.1;
 /// The timeouts to choose from, in milliseconds. The shortest can expire in the queue.
 const TIMEOUTS_MS: [u32; 4] = [20, 1_000, 5_000, 5_000];
 /// The lowest id of a cold value. The bits below it hold the time of the write and a number.
-pub(super) const FIRST_COLD_ID: u128 = 1 << 126;
+pub(crate) const FIRST_COLD_ID: u128 = 1 << 126;
 /// The size of a cold value, in bytes.
-pub(super) const COLD_VALUE_BYTES: usize = 1 << 10;
+pub(crate) const COLD_VALUE_BYTES: usize = 1 << 10;
 
 impl Cluster {
     /// Sends a node its share of the cold values of one gossip period, unless the cluster is
     /// expected to become quiet.
-    pub(super) fn maybe_write_cold_values(&mut self, host: usize) {
+    pub(crate) fn maybe_write_cold_values(&mut self, host: usize) {
         let per_s = self.settings.cold_values_per_s;
         if per_s == 0 || self.adversary.is_paused {
             return;
@@ -62,7 +65,7 @@ impl Cluster {
 
     /// Sends a node its share of the bursts of one gossip period, unless the cluster is expected to
     /// become quiet.
-    pub(super) fn maybe_send_bursts(&mut self, host: usize) {
+    pub(crate) fn maybe_send_bursts(&mut self, host: usize) {
         let Some(neighbours) = self.settings.neighbours.filter(|_| !self.adversary.is_paused)
         else {
             return;

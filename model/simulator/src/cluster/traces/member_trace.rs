@@ -25,7 +25,7 @@ pub(crate) struct MemberTrace {
 
 impl MemberTrace {
     /// Adds the latest membership step if it was omitted. Called on a violation.
-    pub(super) fn add_omitted(&mut self, now_us: u64) {
+    pub(crate) fn add_omitted(&mut self, now_us: u64) {
         if let Some(line) = self.omitted.take() {
             self.add(now_us, line);
         }
@@ -121,7 +121,7 @@ impl Cluster {
 }
 
 /// Describes what a member does when it gets `input`.
-pub(super) fn describe_input(input: &MemberInput) -> String {
+pub(crate) fn describe_input(input: &MemberInput) -> String {
     match input {
         MemberInput::Start(None) => "starts without a view".into(),
         MemberInput::Start(Some(saved)) => format!("starts with {}", describe_saved(saved)),

@@ -16,8 +16,8 @@ use cartwheel_protocol::{
     ring::{Command, Member},
 };
 
-use super::{Cluster, Purpose, RequestOutcome};
 use crate::{
+    cluster::{Cluster, Purpose, RequestOutcome},
     disk::Disk,
     event::{Event, Run},
     host::{Host, Process, Shard, address, host_of, incarnation, member},
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// Creates the process on `host`, without passing it any input.
-    pub(super) fn spawn(&mut self, host: usize, incarnation: Incarnation) -> Run {
+    pub(crate) fn spawn(&mut self, host: usize, incarnation: Incarnation) -> Run {
         let formats = self.formats(host);
         let at = &mut self.hosts[host];
         at.runs += 1;

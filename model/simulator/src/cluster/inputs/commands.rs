@@ -13,8 +13,11 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::{Cluster, Purpose, upgrades::is_new};
-use crate::host::member;
+use super::upgrades::is_new;
+use crate::{
+    cluster::{Cluster, Purpose},
+    host::member,
+};
 
 /// No random changes are added at a node that already has this many staged.
 const MAX_STAGED: usize = 6;
@@ -23,11 +26,11 @@ const BURST: u64 = 30;
 /// The lowest host number of a joiner that never starts. No such host exists.
 const FIRST_DEAD_JOINER: usize = 1 << 20;
 /// The bucket that random commands create and modify. No workload uses it.
-pub(super) const SPARE_BUCKET: &str = "spare";
+pub(crate) const SPARE_BUCKET: &str = "spare";
 
 impl Cluster {
     /// Stages a few random changes at a node, or cleans up if the adversary is paused.
-    pub(super) fn maybe_issue_commands(&mut self, host: usize) {
+    pub(crate) fn maybe_issue_commands(&mut self, host: usize) {
         let chance_ppm = self.settings.adversary.map_or(0, |adversary| adversary.command_ppm);
         if chance_ppm == 0 {
             return;

@@ -6,12 +6,14 @@ use cartwheel_protocol::{
     membership::{Evidence, LastSeenIncarnation, MemberInput},
 };
 
-use super::{Cluster, FollowUp, Purpose, adversary::RELEASE_AT_REAP};
-use crate::event::{Event, Run};
+use crate::{
+    cluster::{Cluster, FollowUp, Purpose, faults::adversary::RELEASE_AT_REAP},
+    event::{Event, Run},
+};
 
 impl Cluster {
     /// Checks a shard's report, and forwards it to membership if relevant.
-    pub(super) fn report(&mut self, host: usize, shard: u16, report: Report) {
+    pub(crate) fn report(&mut self, host: usize, shard: u16, report: Report) {
         self.trace_report(host, shard, &report);
         if let Report::CaughtUp(view) = report {
             self.checks().shard_caught_up(host, shard, view);
@@ -53,14 +55,14 @@ impl Cluster {
     }
 
     /// Stops a process because a peer has seen a newer incarnation of its node.
-    pub(super) fn displaced(&mut self, host: usize, newer: &LastSeenIncarnation) {
+    pub(crate) fn displaced(&mut self, host: usize, newer: &LastSeenIncarnation) {
         let name = self.hosts[host].member.name.clone();
         self.unexpected_errors.push(format!("{name} exited: a peer has seen {newer}"));
         self.crash(host);
     }
 
     /// Starts an fsync if writes or commits are pending and none is in progress.
-    pub(super) fn maybe_sync(&mut self, host: usize) {
+    pub(crate) fn maybe_sync(&mut self, host: usize) {
         let at = &mut self.hosts[host];
         let Some(process) = &mut at.process else { return };
         if process.syncing_since_us.is_some() || !at.disk.needs_sync() {
@@ -90,7 +92,7 @@ impl Cluster {
     }
 
     /// Completes an fsync, and tells the writers of all steps up to `step`.
-    pub(super) fn synced(&mut self, of: Run, step: u64) {
+    pub(crate) fn synced(&mut self, of: Run, step: u64) {
         let mut rng = self.store_rng(of.host);
         let at = &mut self.hosts[of.host];
         let Some(process) = at.process.as_mut().filter(|process| process.run == of) else { return };

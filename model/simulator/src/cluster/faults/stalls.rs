@@ -12,8 +12,10 @@ use cartwheel_protocol::{
     request::{Refusal, Response},
 };
 
-use super::Cluster;
-use crate::event::{Envelope, Event};
+use crate::{
+    cluster::Cluster,
+    event::{Envelope, Event},
+};
 
 impl Cluster {
     /// Hangs the disk at a host until it is lost, or lets it resume.
@@ -35,7 +37,7 @@ impl Cluster {
 
     /// Refuses or drops a peer's message before it reaches a shard, if the node must, and returns
     /// whether it did.
-    pub(super) fn turn_away(&mut self, host: usize, from: NodeId, message: &Message) -> bool {
+    pub(crate) fn turn_away(&mut self, host: usize, from: NodeId, message: &Message) -> bool {
         let Some(refusal) = stall::refuse_forwarded(message, self.sync_age(host)) else {
             return self.is_out_of_memory(host);
         };
@@ -44,14 +46,14 @@ impl Cluster {
     }
 
     /// Replaces a refusal for overload if its cause is a stalled disk (rule O3).
-    pub(super) fn blame_stalled_disk(&self, host: usize, response: &mut Response) {
+    pub(crate) fn blame_stalled_disk(&self, host: usize, response: &mut Response) {
         if let Response::Refused(refusal @ Refusal::Overloaded) = response {
             *refusal = stall::instead_of_overload(self.sync_age(host)).unwrap_or(*refusal);
         }
     }
 
     /// Whether a node refuses all client requests at admission, and drops its shards' messages.
-    pub(super) fn is_out_of_memory(&self, host: usize) -> bool {
+    pub(crate) fn is_out_of_memory(&self, host: usize) -> bool {
         let limit = self.settings.out_of_memory_after_ms.map(Duration::from_millis);
         self.hosts[host].is_hung && limit.is_some_and(|limit| self.sync_age(host) > limit)
     }

@@ -19,8 +19,8 @@ use cartwheel_protocol::{
     shard_of,
 };
 
-use super::{Cluster, Purpose};
 use crate::{
+    cluster::{Cluster, Purpose},
     event::{Envelope, Event, Run, TargetedFault},
     host::Host,
     settings::Adversary,
@@ -44,16 +44,16 @@ const MAX_WITHHELD: usize = 256;
 const MAX_RELEASE_DELAY_US: u64 = 2_000;
 /// The probability of releasing a withheld message when a shard of its receiver adopts a view,
 /// which includes restarts.
-pub(super) const RELEASE_AT_VIEW: f64 = 0.2;
+pub(crate) const RELEASE_AT_VIEW: f64 = 0.2;
 /// The chance that a withheld message is released when its receiver reaps a record.
-pub(super) const RELEASE_AT_REAP: f64 = 0.2;
+pub(crate) const RELEASE_AT_REAP: f64 = 0.2;
 
 /// What the adversary remembers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AdversaryState {
-    pub(super) is_paused: bool,
+pub(crate) struct AdversaryState {
+    pub(crate) is_paused: bool,
     /// Whether its next pause is permanent. Otherwise a client's write ends a pause.
-    pub(super) is_retired: bool,
+    pub(crate) is_retired: bool,
     has_lost_power: bool,
     /// The messages that it withholds from each host, with their senders.
     withheld: BTreeMap<usize, Vec<(NodeId, Envelope)>>,
@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Whether the simulated operator accepts data loss.
-    pub(super) fn accepts_losses(&self) -> bool {
+    pub(crate) fn accepts_losses(&self) -> bool {
         self.settings.adversary.is_some_and(|adversary| adversary.accepts_losses)
     }
 
@@ -103,7 +103,7 @@ impl Cluster {
         self.settings.adversary.is_some_and(|of| of.hangs_disks && !of.accepts_losses)
     }
 
-    pub(super) fn adversary(&self) -> Option<Adversary> {
+    pub(crate) fn adversary(&self) -> Option<Adversary> {
         self.settings.adversary.filter(|_| !self.adversary.is_paused)
     }
 
@@ -146,7 +146,7 @@ impl Cluster {
     /// The protocol assumes no bound on delays, since a message may wait in the queue of a paused
     /// or disconnected sender. A random delay rarely ends just after the view change or reap that
     /// makes a message stale, so those events trigger the release.
-    pub(super) fn withhold(&mut self, to: usize, sender: NodeId, envelope: &Envelope) -> bool {
+    pub(crate) fn withhold(&mut self, to: usize, sender: NodeId, envelope: &Envelope) -> bool {
         let chance_ppm = self.adversary().map_or(0, |adversary| adversary.withhold_ppm);
         if chance_ppm == 0 {
             return false;
@@ -171,7 +171,7 @@ impl Cluster {
     }
 
     /// Releases each message that is withheld from a host with this probability.
-    pub(super) fn release_withheld(&mut self, to: usize, probability: f64) {
+    pub(crate) fn release_withheld(&mut self, to: usize, probability: f64) {
         let Some(mut withheld) = self.adversary.withheld.remove(&to) else { return };
         let mut rng = self.random(Purpose::Adversary, to as u64);
         let released: Vec<_> = withheld.extract_if(.., |_| rng.chance(probability)).collect();
@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     /// Randomly schedules a crash, power loss or rollback after a node has saved a view or a vote.
-    pub(super) fn maybe_inject_after_vote(&mut self, run: Run, has_voted: bool) {
+    pub(crate) fn maybe_inject_after_vote(&mut self, run: Run, has_voted: bool) {
         let Some(adversary) = self.adversary() else { return };
         let is_all = has_voted && self.random(Purpose::Adversary, 0).below(POWER_LOSS_ONE_IN) == 0;
         let fault = if is_all { TargetedFault::PowerLoss } else { TargetedFault::Crash };
@@ -194,7 +194,7 @@ impl Cluster {
     }
 
     /// Randomly schedules a crash, or corruption of the record, after a shard has written a record.
-    pub(super) fn maybe_inject_after_write(&mut self, run: Run) {
+    pub(crate) fn maybe_inject_after_write(&mut self, run: Run) {
         let Some(adversary) = self.adversary() else { return };
         let written = self.hosts[run.host].disk.written().next().map(|(key, _, _)| key.clone());
         if let Some(key) = written {
@@ -208,14 +208,14 @@ impl Cluster {
     }
 
     /// Randomly schedules a layout change after a node has received a client request.
-    pub(super) fn maybe_inject_after_request(&mut self, run: Run) {
+    pub(crate) fn maybe_inject_after_request(&mut self, run: Run) {
         let Some(adversary) = self.adversary() else { return };
         self.maybe_inject(run, adversary.change_ppm, TargetedFault::Change);
     }
 
     /// Randomly fills or frees a node's disk, sends it a request or advances an upgrade. It is
     /// called once per gossip period.
-    pub(super) fn maybe_disturb(&mut self, host: usize) {
+    pub(crate) fn maybe_disturb(&mut self, host: usize) {
         let Some(adversary) = self.adversary() else { return };
         let mut rng = Self::random_at(&self.settings, self.now_us, Purpose::Period, host as u64);
         self.settle();
@@ -246,7 +246,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn inject(&mut self, of: Run, fault: &TargetedFault) {
+    pub(crate) fn inject(&mut self, of: Run, fault: &TargetedFault) {
         if self.adversary().is_none() || !self.hosts[of.host].is_run(of) {
             return;
         }
@@ -267,7 +267,7 @@ impl Cluster {
         self.counts.targeted_faults += u64::from(has_acted);
     }
 
-    pub(super) fn restart(&mut self, host: usize) -> bool {
+    pub(crate) fn restart(&mut self, host: usize) -> bool {
         let is_responsive = self.hosts[host].is_responsive();
         if is_responsive {
             self.crash(host);
@@ -322,7 +322,7 @@ impl Cluster {
     }
 
     /// Returns the id for the adversary's next staged change.
-    pub(super) fn next_change_id(&self) -> u128 {
+    pub(crate) fn next_change_id(&self) -> u128 {
         FIRST_CHANGE + u128::from(self.counts.targeted_faults)
     }
 }

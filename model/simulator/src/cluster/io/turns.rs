@@ -8,8 +8,9 @@ use cartwheel_driver::shard::Event as ShardEvent;
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{Input, key::RecordKey};
 
-use super::{Cluster, FollowUp, Purpose, shard_io::ShardIo};
+use super::shard_io::ShardIo;
 use crate::{
+    cluster::{Cluster, FollowUp, Purpose},
     event::{Event, Run},
     host::{Process, Shard},
 };
@@ -26,7 +27,7 @@ const FAILED_PREFETCHES: f64 = 0.05;
 impl Cluster {
     /// Puts an event into a shard's inbox, for its next turn. As on a real node, consecutive
     /// messages of one peer form a batch.
-    pub(super) fn enqueue(&mut self, host: usize, shard: u16, event: ShardEvent<u64>) {
+    pub(crate) fn enqueue(&mut self, host: usize, shard: u16, event: ShardEvent<u64>) {
         let Some(Shard { inbox, .. }) = self.shard_mut(host, shard) else { return };
         match (inbox.back_mut(), event) {
             (
@@ -42,7 +43,7 @@ impl Cluster {
     }
 
     /// Gives a turn to a shard that has a new event, unless one is about to begin.
-    pub(super) fn wake(&mut self, host: usize, shard: u16) {
+    pub(crate) fn wake(&mut self, host: usize, shard: u16) {
         let due_us = self.now_us + self.settings.driver.turn_delay_us;
         let is_now = due_us == self.now_us && self.hosts[host].is_responsive();
         let Some(at) = self.shard_mut(host, shard) else { return };
@@ -55,7 +56,7 @@ impl Cluster {
 
     /// Lets a shard handle an event at once, after those in its inbox, unless it is paused. The
     /// checks rely on that for views.
-    pub(super) fn notify(&mut self, host: usize, shard: u16, event: ShardEvent<u64>) {
+    pub(crate) fn notify(&mut self, host: usize, shard: u16, event: ShardEvent<u64>) {
         let Some(at) = self.shard_mut(host, shard) else { return };
         at.inbox.push_back(event);
         if !self.hosts[host].is_responsive() {
@@ -67,7 +68,7 @@ impl Cluster {
     }
 
     /// Gives an input to every shard of a node.
-    pub(super) fn notify_shards(&mut self, host: usize, input: &Input) {
+    pub(crate) fn notify_shards(&mut self, host: usize, input: &Input) {
         let shards = self.hosts[host].process.as_ref().map_or(0, |process| process.shards.len());
         let event = self.event_for(host, input.clone());
         let events = (0..shards as u16).map(|shard| FollowUp::Shard(host, shard, event.clone()));
@@ -75,7 +76,7 @@ impl Cluster {
     }
 
     /// Returns the event by which a node gives an input to a shard.
-    pub(super) fn event_for(&self, host: usize, input: Input) -> ShardEvent<u64> {
+    pub(crate) fn event_for(&self, host: usize, input: Input) -> ShardEvent<u64> {
         if let Input::Message { from, message } = input {
             ShardEvent::Messages { from, messages: vec![message], at: self.uptime(host) }
         } else if let Input::View(view) = input {
@@ -86,7 +87,7 @@ impl Cluster {
     }
 
     /// Runs one turn of a shard, and schedules the next.
-    pub(super) fn run_turn(&mut self, host: usize, shard: u16) {
+    pub(crate) fn run_turn(&mut self, host: usize, shard: u16) {
         let now_us = self.now_us;
         let Some(process) = &mut self.hosts[host].process else { return };
         let Process { run, started_us, .. } = *process;
@@ -112,7 +113,7 @@ impl Cluster {
 
     /// Makes the shards of a resumed node take one turn after the events that are due now. As on a
     /// real node, responses that have waited then come before overdue timers.
-    pub(super) fn resume_shards(&mut self, host: usize) {
+    pub(crate) fn resume_shards(&mut self, host: usize) {
         let shards = self.hosts[host].process.as_ref().map_or(0, |process| process.shards.len());
         for shard in 0..shards as u16 {
             self.shard_mut(host, shard).into_iter().for_each(|at| at.next_turn_us = None);
@@ -136,7 +137,7 @@ impl Cluster {
     }
 
     /// Returns the time that a read of a host's store now seems to take.
-    pub(super) fn read_time(&self, host: usize) -> Duration {
+    pub(crate) fn read_time(&self, host: usize) -> Duration {
         if self.max_prefetch_us() == 0 {
             return Duration::ZERO;
         }
@@ -146,12 +147,12 @@ impl Cluster {
     }
 
     /// Returns a random time for the next stage of a prefetch.
-    pub(super) fn prefetch_due_us(&self, rng: &mut Rng) -> u64 {
+    pub(crate) fn prefetch_due_us(&self, rng: &mut Rng) -> u64 {
         self.now_us + (rng.between(0, self.max_prefetch_us()) >> rng.below(4))
     }
 
     /// Performs the read of a prefetch. Its result reaches the shard later.
-    pub(super) fn read_ahead(&mut self, of: Run, shard: u16, key: Box<RecordKey>) {
+    pub(crate) fn read_ahead(&mut self, of: Run, shard: u16, key: Box<RecordKey>) {
         if !self.hosts[of.host].is_run(of) {
             return;
         }

@@ -4,18 +4,16 @@ use cartwheel_properties::Share;
 use cartwheel_protocol::{
     expiry,
     id::NodeId,
-    membership::ClusterTime,
-    membership::{LocalTime, MemberMessage, Stamp},
+    membership::{ClusterTime, LocalTime, MemberMessage, Stamp},
     request::{Operation, Refusal, Request},
     view::View,
 };
 
-use super::Cluster;
-use crate::event::Envelope;
+use crate::{cluster::Cluster, event::Envelope};
 
 impl Cluster {
     /// Stamps a membership message with the sender's clock, and sends it.
-    pub(super) fn send_stamped(&mut self, host: usize, to: NodeId, message: MemberMessage) {
+    pub(crate) fn send_stamped(&mut self, host: usize, to: NodeId, message: MemberMessage) {
         let now = self.local_time(host);
         let Some(process) = &self.hosts[host].process else { return };
         let stamped = process.clock.stamp(to, message, now);
@@ -23,7 +21,7 @@ impl Cluster {
     }
 
     /// Requests a peer's clock, unless the node's time is agreed. It shifts no other random draw.
-    pub(super) fn query_clock(&mut self, host: usize, peer: NodeId) {
+    pub(crate) fn query_clock(&mut self, host: usize, peer: NodeId) {
         let now = self.local_time(host);
         if let Some(query) = self.hosts[host].process.as_ref().and_then(|it| it.clock.query(now)) {
             let own_draws = (self.now_us, (peer.0 + 1) << 8);
@@ -34,7 +32,7 @@ impl Cluster {
     }
 
     /// Gives a new view to a node's clock.
-    pub(super) fn set_clock_view(&mut self, host: usize, view: &View) {
+    pub(crate) fn set_clock_view(&mut self, host: usize, view: &View) {
         let now = self.local_time(host);
         if let Some(process) = &mut self.hosts[host].process {
             process.clock.set_view(view, now);
@@ -42,7 +40,7 @@ impl Cluster {
     }
 
     /// Gives a received stamp to a node's clock, and checks the resulting time.
-    pub(super) fn observe_stamp(&mut self, host: usize, from: NodeId, stamp: Stamp) {
+    pub(crate) fn observe_stamp(&mut self, host: usize, from: NodeId, stamp: Stamp) {
         let now = self.local_time(host);
         if let Some(process) = &mut self.hosts[host].process {
             process.clock.observe(from, stamp, now);
@@ -55,14 +53,14 @@ impl Cluster {
     }
 
     /// Returns the cluster's time as a node gives it to its shards.
-    pub(super) fn replica_time(&self, host: usize) -> ClusterTime {
+    pub(crate) fn replica_time(&self, host: usize) -> ClusterTime {
         let now = LocalTime { wall_ms: self.clock_ms(host), monotonic_ms: self.now_us / 1_000 };
         let process = self.hosts[host].process.as_ref();
         process.map(|process| process.clock.replica_time(now)).unwrap_or_default()
     }
 
     /// Stamps a client's request, and checks it against the cluster's time (rule E1).
-    pub(super) fn admit(&mut self, host: usize, request: &mut Request) -> Result<(), Refusal> {
+    pub(crate) fn admit(&mut self, host: usize, request: &mut Request) -> Result<(), Refusal> {
         let now = self.local_time(host);
         if let Operation::Put { time_us, .. } = &mut request.operation {
             *time_us = now.wall_ms * 1_000 + self.now_us % 1_000;

@@ -4,10 +4,7 @@
 //! The keys are in no history. The ledger ends its guarantees only for the entries that a removal
 //! names, so it detects the loss of any other.
 
-use std::{
-    time::Duration,
-    {collections::BTreeMap, mem},
-};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Property, Violation};
@@ -24,12 +21,16 @@ use cartwheel_protocol::{
     shard_of,
 };
 
-use super::{
-    BarrierCall, Cluster, Purpose,
-    checks::MAX_ERROR_MS,
-    network::{Cut, Link},
+use crate::{
+    cluster::{
+        BarrierCall, Cluster, Purpose,
+        checks::MAX_ERROR_MS,
+        network::{Cut, Link},
+    },
+    event::RequestOutcome,
+    host::Process,
+    store::Compared,
 };
-use crate::{event::RequestOutcome, host::Process, store::Compared};
 
 /// The period of the expiring buckets, in milliseconds.
 const PERIOD_MS: u64 = Bucket::MIN_EXPIRE_AFTER_S as u64 * 1_000;
@@ -44,7 +45,7 @@ const OVERLOAD_CHANCE: f64 = 0.05;
 
 /// The current run, and the writes against which its removals are checked.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Expiries {
+pub(crate) struct Expiries {
     next_us: u64,
     run: Option<Run>,
     /// The hosts that are cut off from the others to hide a revival, and the time until which.
@@ -99,7 +100,7 @@ struct Write {
 
 impl Cluster {
     /// Gives the clients, the wrong clock and the run a turn, if that is due.
-    pub(super) fn maybe_expire(&mut self) {
+    pub(crate) fn maybe_expire(&mut self) {
         let expires = self.settings.adversary.is_some_and(|adversary| adversary.expires);
         if !expires || self.now_us < self.expiries.next_us {
             return;
@@ -132,7 +133,7 @@ impl Cluster {
     }
 
     /// Records that `host` has admitted or refused a request, and checks a refusal.
-    pub(super) fn note_admission(&mut self, host: usize, number: u64, refusal: Option<Refusal>) {
+    pub(crate) fn note_admission(&mut self, host: usize, number: u64, refusal: Option<Refusal>) {
         let Some(write) = self.expiries.writes.get(&number) else { return };
         let is_protected = self.expires_at(host, &write.key);
         let age_ms = self.wall_clock_ms().saturating_sub(AddId(write.id).time_ms());
@@ -146,7 +147,7 @@ impl Cluster {
     }
 
     /// Passes the outcome of a request to the client or the run that sent it.
-    pub(super) fn note_expiry_outcome(&mut self, number: u64, outcome: &RequestOutcome) {
+    pub(crate) fn note_expiry_outcome(&mut self, number: u64, outcome: &RequestOutcome) {
         let is_sender = |worker: &Worker| worker.request == Some(number);
         let run = self.expiries.run.take_if(|run| run.workers.iter().any(is_sender));
         let RequestOutcome::Response(response) = outcome else { return };
