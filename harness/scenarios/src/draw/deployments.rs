@@ -10,15 +10,15 @@ use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::mutants::Mutant;
 use cartwheel_simulator::{
     Network, Settings,
-    deployment::{Action, Seed, Step},
+    deployment::{Action, Address, Name, Seed, Service, Step},
 };
 
 use crate::Scenario;
 
 /// The service that suffers the faults.
-const OWN: u8 = 1;
+const OWN: Service = Service(1);
 /// The other service on the same network.
-const FOREIGN: u8 = 2;
+const FOREIGN: Service = Service(2);
 
 /// A kind of fault, or of an operator's intervention.
 #[derive(Clone, Copy)]
@@ -70,8 +70,8 @@ const FAULTS: [Fault; 18] = [
 #[derive(Clone, Copy)]
 struct Machine {
     number: usize,
-    name: u8,
-    address: u8,
+    name: Name,
+    address: Address,
 }
 
 /// The steps of a deployment while they are drawn.
@@ -88,7 +88,7 @@ struct Planner<'a> {
     /// The number of machines so far.
     installed: usize,
     /// The last address that was handed out.
-    last_address: u8,
+    last_address: Address,
 }
 
 impl Scenario {
@@ -102,14 +102,14 @@ impl Scenario {
             victim: 0,
             seeds: Vec::new(),
             installed: 0,
-            last_address: 0,
+            last_address: Address(0),
         };
         if planner.rng.chance(0.35) {
             planner.install_own(None);
             planner.add_stray_seed();
         } else if planner.rng.chance(0.4) {
             // The other cluster still dials an address that is reused.
-            let foreign = [1, 2, 3].map(|name| planner.new_machine(name));
+            let foreign = [1, 2, 3].map(|name| planner.new_machine(Name(name)));
             planner.install_foreign(&foreign);
             let reused = planner.pick(&foreign);
             let is_reused = planner.rng.chance(0.7);
@@ -157,9 +157,9 @@ impl Planner<'_> {
     /// Installs the machines of [`OWN`], and runs `init` at several of them at once.
     fn install_own(&mut self, reused: Option<Machine>) {
         let count = self.rng.between(3, 5) as u8;
-        self.machines = (1..=count).map(|name| self.new_machine(name)).collect();
+        self.machines = (1..=count).map(|name| self.new_machine(Name(name))).collect();
         if let Some(old) = reused {
-            let namesake = usize::from(old.name) - 1;
+            let namesake = usize::from(old.name.0) - 1;
             let heir = if self.rng.chance(0.5) { namesake } else { self.any_index() };
             self.machines[heir].address = old.address;
         }
@@ -167,7 +167,7 @@ impl Planner<'_> {
         for machine in self.machines.clone() {
             let after_ms = self.rng.below(1_000);
             // The first machine had nobody to name as a seed.
-            let is_seedless = machine.name == 1 && self.rng.chance(0.15);
+            let is_seedless = machine.name == Name(1) && self.rng.chance(0.15);
             let seeds = if is_seedless { Vec::new() } else { self.seeds.clone() };
             self.install(after_ms, machine, OWN, seeds);
         }
@@ -200,8 +200,8 @@ impl Planner<'_> {
     /// Damages the store of a joiner, one of whose seeds has passed to the other service. That has
     /// a namesake which is down, and the only seed of its own that it reaches may have missed it.
     fn add_stray_seed(&mut self) {
-        let joiner = self.new_machine(self.installed as u8 + 1);
-        let foreign = [1, 2, joiner.name].map(|name| self.new_machine(name));
+        let joiner = self.new_machine(Name(self.installed as u8 + 1));
+        let foreign = [Name(1), Name(2), joiner.name].map(|name| self.new_machine(name));
         let [stale, current] = [self.machines[0], self.machines[1]];
         let seeds = [stale, current, foreign[1]].map(|seed| Seed::Address(seed.address));
         if self.rng.chance(0.9) {
@@ -324,7 +324,7 @@ impl Planner<'_> {
                 }
             }
             Fault::Join => {
-                let joiner = self.new_machine(self.installed as u8 + 1);
+                let joiner = self.new_machine(Name(self.installed as u8 + 1));
                 self.victim = self.machines.len();
                 self.machines.push(joiner);
                 self.install_later(joiner);
@@ -374,21 +374,21 @@ impl Planner<'_> {
         self.install(0, machine, OWN, seeds);
     }
 
-    fn install(&mut self, after_ms: u64, machine: Machine, service: u8, seeds: Vec<Seed>) {
+    fn install(&mut self, after_ms: u64, machine: Machine, service: Service, seeds: Vec<Seed>) {
         let Machine { name, address, .. } = machine;
         let joins = self.rng.chance(0.97);
         self.add(after_ms, machine, Action::Install { name, address, service, seeds, joins });
     }
 
     fn readdress(&mut self, index: usize) {
-        self.last_address += 1;
+        self.last_address.0 += 1;
         self.machines[index].address = self.last_address;
         self.add(0, self.machines[index], Action::Move { address: self.last_address });
     }
 
-    fn new_machine(&mut self, name: u8) -> Machine {
+    fn new_machine(&mut self, name: Name) -> Machine {
         self.installed += 1;
-        self.last_address += 1;
+        self.last_address.0 += 1;
         Machine { number: self.installed - 1, name, address: self.last_address }
     }
 

@@ -26,7 +26,7 @@ use cartwheel_protocol::{
 };
 
 use self::checks::{Bootstrap, Witness};
-pub use self::step::{Action, Seed, Step};
+pub use self::step::{Action, Address, Name, Seed, Service, Step};
 use crate::{
     Cluster, Settings,
     cluster::Purpose,

@@ -11,7 +11,10 @@ use cartwheel_protocol::{
     ring::Command,
 };
 
-use super::{Action, Damage, Deployment, Machine, Process, Seed, Snapshot, Step, Store};
+use super::{
+    Action, Address, Damage, Deployment, Machine, Name, Process, Seed, Service, Snapshot, Step,
+    Store,
+};
 use crate::{
     Cut, Link,
     host::{incarnation, member},
@@ -123,9 +126,16 @@ impl Deployment {
         self.machine(machine).process_us = self.now_us;
     }
 
-    fn install(&mut self, number: usize, name: u8, service: u8, seeds: &[Seed], joins: bool) {
+    fn install(
+        &mut self,
+        number: usize,
+        name: Name,
+        service: Service,
+        seeds: &[Seed],
+        joins: bool,
+    ) {
         let machine = Machine {
-            name: format!("node-{name}").into(),
+            name: format!("node-{}", name.0).into(),
             address: "".into(),
             placed_us: self.now_us,
             service: Seed::Service(service).to_string(),
@@ -144,7 +154,7 @@ impl Deployment {
     }
 
     /// Kills the machine's node, and gives the machine an address.
-    fn place(&mut self, machine: usize, address: u8) {
+    fn place(&mut self, machine: usize, address: Address) {
         let address = Seed::Address(address).to_string();
         if let Some(other) = self.listener(&address).filter(|other| *other != machine) {
             self.note(other, Action::Retire);

@@ -22,12 +22,12 @@ pub struct Step {
 pub enum Action {
     /// Creates the machine with an empty store, and starts its node.
     Install {
-        /// The number in the node's name.
-        name: u8,
-        /// The number of its address. Any machine that has this address is retired.
-        address: u8,
-        /// The number of the DNS name that it shares with others.
-        service: u8,
+        /// The node's name.
+        name: Name,
+        /// Its address. Any machine that has this address is retired.
+        address: Address,
+        /// The DNS name that it shares with others.
+        service: Service,
         /// Its seeds, which never change.
         seeds: Vec<Seed>,
         /// Whether the node has `--join`.
@@ -48,8 +48,8 @@ pub enum Action {
     Retire,
     /// Gives the machine another address, and retires any machine that has it.
     Move {
-        /// The number of the address.
-        address: u8,
+        /// The new address.
+        address: Address,
     },
     /// Erases the data directory.
     Wipe,
@@ -86,19 +86,31 @@ pub enum Action {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub enum Seed {
     /// A literal address.
-    Address(u8),
+    Address(Address),
     /// The DNS name of one machine, which follows its address.
     Machine(usize),
     /// The DNS name of all machines of a service.
-    Service(u8),
+    Service(Service),
 }
+
+/// A node's name: `node-1`.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Name(pub u8);
+
+/// An address on the network: `192.0.2.1:7400`.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Address(pub u8);
+
+/// A DNS name that several machines share: `service1:7400`.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Service(pub u8);
 
 impl fmt::Display for Seed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Address(number) => write!(f, "192.0.2.{number}:7400"),
+            Self::Address(Address(number)) => write!(f, "192.0.2.{number}:7400"),
             Self::Machine(number) => write!(f, "machine{number}:7400"),
-            Self::Service(number) => write!(f, "service{number}:7400"),
+            Self::Service(Service(number)) => write!(f, "service{number}:7400"),
         }
     }
 }
