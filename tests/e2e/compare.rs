@@ -50,7 +50,7 @@ fn loss_is_a_measurement_that_its_command_repeats() {
     let again: Value = serde_json::from_slice(&again).expect("JSON");
     assert_eq!(again["measurements"]["lost-count"], run["measurements"]["lost-count"]);
 
-    // Only the default runs, because no setting differs from it.
+    // Only the default runs, because no configuration differs from it.
     for (flags, expected) in [("--time-limit 10s --sla p99<1ms", 1), ("--time-limit 1s", 2)] {
         let (code, said, _) = compare(&format!("w=2 --seeds 1..2 -- {flags}"), dir.path());
         assert_eq!(code, Some(expected), "{said}");
@@ -126,7 +126,7 @@ fn median_of_writes_between_zones_is_at_least_their_round_trip() {
 
 #[test]
 #[ignore = "slow: runs three live campaigns"]
-fn real_nodes_rank_the_settings_as_the_simulator_does() {
+fn real_nodes_rank_the_configurations_as_the_simulator_does() {
     for backend in ["simulator", "processes"] {
         let dir = tempfile::tempdir().expect("a directory");
         let line = format!(

@@ -1,4 +1,4 @@
-//! Measurements: the figures by which `cartwheel compare` tells settings apart.
+//! Measurements: the figures by which `cartwheel compare` tells configurations apart.
 
 use std::time::Duration;
 

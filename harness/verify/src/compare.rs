@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn only_a_search_ignores_order_and_repetition() {
-        let preset = PresetText { name: "a".into(), settings: Vec::new(), text: String::new() };
+        let preset = PresetText { name: "a".into(), overrides: Vec::new(), text: String::new() };
         let search = Job::Exhaust { preset, max_states: 1 };
         assert_eq!(search.first_new_step(&[2, 1, 1], &[1, 2]), None);
         assert_eq!(search.first_new_step(&[2, 3], &[1, 2]), Some(1));

@@ -25,7 +25,8 @@ pub(crate) const VERSION: &str = "cartwheel-verify worker 5";
 pub(crate) struct PresetText {
     pub(crate) name: String,
     /// The lines by which a variant differs from the preset of that name; `text` includes them.
-    pub(crate) settings: Vec<String>,
+    #[serde(rename = "settings")]
+    pub(crate) overrides: Vec<String>,
     pub(crate) text: String,
 }
 
@@ -109,7 +110,7 @@ pub(crate) struct Catalogue {
     pub(crate) searches: Vec<(Job, u64)>,
     /// The bounded searches of the added and the small presets' variants, each with its cost.
     pub(crate) variants: Vec<(Job, u64)>,
-    /// The presets that accept N = 3, with that setting. Those of the changed subjects come last.
+    /// The presets that accept N = 3, with that override. Those of the changed subjects come last.
     pub(crate) three_owners: Vec<PresetText>,
 }
 
@@ -182,7 +183,7 @@ impl fmt::Display for Job {
             | Self::Walk { preset, .. }
             | Self::Path { preset, .. } => {
                 write!(f, "preset {}", preset.name)?;
-                preset.settings.iter().try_for_each(|setting| write!(f, " {setting}"))
+                preset.overrides.iter().try_for_each(|line| write!(f, " {line}"))
             }
             Self::Simulate { seed, fork } => {
                 write!(f, "simulator seed {}", Seed { number: *seed, fork: *fork })

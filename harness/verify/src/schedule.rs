@@ -63,7 +63,7 @@ pub(crate) enum Lane {
     Enumerated,
     /// Exhaustive searches of the other presets.
     Searches,
-    /// Bounded searches of the small presets, each with one more fault or another setting.
+    /// Bounded searches of the small presets, each with one more fault or another line.
     Variants,
     /// Random paths through the presets with N = 3 instead of their own.
     ThreeOwners,
@@ -428,7 +428,7 @@ impl Schedule {
     pub(crate) fn finish(&mut self, lane: Lane, job: &Job, took: Duration, differs: Option<bool>) {
         self.finished.push((lane, job.clone(), differs));
         if let (Job::Exhaust { preset, .. }, Lane::Focus | Lane::Searches) = (job, lane)
-            && preset.settings.is_empty()
+            && preset.overrides.is_empty()
             && let Some(is_exhausted) = self.outgrown.get_mut(&preset.name)
         {
             *is_exhausted = true;
@@ -488,7 +488,7 @@ mod tests {
     use super::*;
 
     fn preset(name: &str) -> PresetText {
-        PresetText { name: name.into(), settings: Vec::new(), text: String::new() }
+        PresetText { name: name.into(), overrides: Vec::new(), text: String::new() }
     }
 
     /// Runs a schedule in which every job takes equally long, and returns the jobs of one lane.

@@ -110,7 +110,7 @@ fn answer(request: Request) -> anyhow::Result<Reply> {
 
 fn text_of(preset: &Preset) -> PresetText {
     let name = preset.name.clone();
-    PresetText { name, settings: preset.settings.clone(), text: preset.to_string() }
+    PresetText { name, overrides: preset.overrides.clone(), text: preset.to_string() }
 }
 
 fn read(preset: &PresetText) -> anyhow::Result<Preset> {
@@ -203,7 +203,7 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
             // Probes are expected to reach their limit, and variants do at times.
             let limit = growth_limit(&Scenario { preset: preset.clone(), mutant: None });
             let is_probe = limit.is_some_and(|limit| limit > *max_states);
-            if text.settings.is_empty() && !is_probe && !outcome.is_late {
+            if text.overrides.is_empty() && !is_probe && !outcome.is_late {
                 outcome.has_outgrown = !is_whole && report.states >= *max_states;
                 outcome.doubt = doubt(&preset, report);
             }
@@ -340,7 +340,7 @@ fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
         (saved.map_err(anyhow::Error::msg)?, report)
     } else {
         // A broken core can stall the warm-up, for which `find` would refuse the preset.
-        let preset = Preset::find(&text.name, &text.settings).or_else(|_| read(text))?;
+        let preset = Preset::find(&text.name, &text.overrides).or_else(|_| read(text))?;
         if preset.is_enumerated() {
             out = preset.to_string();
         }

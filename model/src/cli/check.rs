@@ -51,13 +51,13 @@ impl Check {
 
 /// Returns the number of states at which an unmodified preset has far more than its file declares.
 pub fn growth_limit(scenario: &Scenario) -> Option<u64> {
-    let as_it_stands = scenario.mutant.is_none() && scenario.preset.settings.is_empty();
+    let as_it_stands = scenario.mutant.is_none() && scenario.preset.overrides.is_empty();
     scenario.preset.states.filter(|_| as_it_stands).map(|states| MIN_GROWTH_LIMIT.max(20 * states))
 }
 
 /// Whether `--set` has made a preset larger than its file declares.
-fn has_grown_by_settings(preset: &Preset, states: u64) -> bool {
-    !preset.settings.is_empty() && preset.states.is_some_and(|declared| states > declared)
+fn has_grown_by_overrides(preset: &Preset, states: u64) -> bool {
+    !preset.overrides.is_empty() && preset.states.is_some_and(|declared| states > declared)
 }
 
 /// Warns if a preset has reached its [`growth_limit`] with `states`, and returns whether it has.
@@ -105,9 +105,9 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
             RunEvent::Progress { at, states, elapsed } => {
                 let name = &scenarios[at].preset.name;
                 writeln!(out, "  … {name}: {states} states, {elapsed:.0?}")?;
-                if may_suggest_steps && has_grown_by_settings(&scenarios[at].preset, states) {
+                if may_suggest_steps && has_grown_by_overrides(&scenarios[at].preset, states) {
                     may_suggest_steps = false;
-                    writeln!(out, "  the settings have made it larger. {STEPS_ADVICE}")?;
+                    writeln!(out, "  the overrides have made it larger. {STEPS_ADVICE}")?;
                 }
                 if check.states != Some(StatesLine::Update) && !outgrown.contains(&at) {
                     outgrown.extend(write_growth(&scenarios[at], states, out)?.then_some(at));
@@ -246,7 +246,7 @@ pub(super) fn write_details(
     if matches!(report.verdict, Verdict::Complete) {
         let waived = scenario.preset.waived(&report.witnesses);
         for event in &waived {
-            writeln!(out, "  note: with these settings, this never happened: {event}")?;
+            writeln!(out, "  note: with these overrides, this never happened: {event}")?;
         }
         if !waived.is_empty() {
             writeln!(out, "  the properties that depend on it were not checked")?;
@@ -275,7 +275,7 @@ pub(super) fn write_details(
 
 /// Writes what `--set` has left unchanged.
 pub(super) fn write_unchanged(preset: &Preset, out: &mut dyn Write) -> io::Result<()> {
-    let notes = preset.unchanged_by_settings();
+    let notes = preset.unchanged_by_overrides();
     notes.iter().try_for_each(|note| writeln!(out, "{}", wrap(note.split(' '), "  ")))
 }
 
@@ -301,7 +301,7 @@ pub fn write_counterexample(
         writeln!(out, "{found}\n")?;
     }
     // An example's paragraph describes the configuration in its file, and no other.
-    let is_unchanged = preset.settings.is_empty() && scenario.mutant.is_none();
+    let is_unchanged = preset.overrides.is_empty() && scenario.mutant.is_none();
     if is_unchanged && preset.expects == Some(found.property) {
         let words = preset.introduction().flat_map(str::split_whitespace);
         let paragraph = "This preset fails on purpose.".split(' ').chain(words);
@@ -313,12 +313,12 @@ pub fn write_counterexample(
 
 /// The arguments that select a scenario in `check` or `explore`.
 pub(super) fn scenario_arguments(scenario: &Scenario) -> String {
-    let settings = scenario.preset.settings.iter().map(|setting| {
-        let quote = if setting.contains(' ') { "'" } else { "" };
-        format!(" --set {quote}{setting}{quote}")
+    let overrides = scenario.preset.overrides.iter().map(|line| {
+        let quote = if line.contains(' ') { "'" } else { "" };
+        format!(" --set {quote}{line}{quote}")
     });
     let mutant = scenario.mutant.map(|mutant| format!(" --mutant {mutant}"));
-    settings.chain(mutant).fold(scenario.preset.name.clone(), |command, part| command + &part)
+    overrides.chain(mutant).fold(scenario.preset.name.clone(), |command, part| command + &part)
 }
 
 /// Saves a counterexample as replay, JSON and diagram.

@@ -1,4 +1,4 @@
-//! Selection: the presets that the arguments of `check` ask for, with their settings.
+//! Selection: the presets that the arguments of `check` ask for, with their overrides.
 
 use std::io::{self, Write};
 
@@ -18,7 +18,7 @@ const FAST_STATES: u64 = 4_000_000;
 pub(super) struct Selection {
     /// The explorations, the smallest first.
     pub(super) scenarios: Vec<Scenario>,
-    /// For each preset that was left out because it refuses the settings, its name and the reason.
+    /// For each preset that was left out because it refuses the overrides, its name and the reason.
     pub(super) refusals: Vec<ErrorMessage>,
 }
 
@@ -28,7 +28,7 @@ impl Selection {
         if self.refusals.is_empty() {
             return Ok(());
         }
-        writeln!(out, "Skipping the presets that refuse these settings:")?;
+        writeln!(out, "Skipping the presets that refuse these overrides:")?;
         for refusal in &self.refusals {
             writeln!(out, "  {}", wrap(refusal.split(' '), "    ").trim_start())?;
         }
@@ -37,8 +37,8 @@ impl Selection {
 }
 
 impl Check {
-    /// Returns the presets that the arguments ask for. One that refuses the settings is an error if
-    /// it was named, or if all others refuse them too.
+    /// Returns the presets that the arguments ask for. One that refuses the overrides is an error
+    /// if it was named, or if all others refuse them too.
     pub(super) fn selection(&self) -> Result<Selection, ErrorMessage> {
         let mutant = self.mutant.as_deref().map(mutant_named).transpose()?;
         let names: Vec<&str> = match mutant.and_then(Caught::of) {
@@ -48,12 +48,12 @@ impl Check {
             None => Preset::all().iter().map(|preset| preset.name.as_str()).collect(),
         };
 
-        let settings = self.all_settings();
+        let overrides = self.all_overrides();
         let mut scenarios = Vec::new();
         let mut refusals = Vec::new();
         for name in names {
-            let may_skip = !settings.is_empty() && !self.presets.iter().any(|it| it == name);
-            match Preset::find(name, &settings) {
+            let may_skip = !overrides.is_empty() && !self.presets.iter().any(|it| it == name);
+            match Preset::find(name, &overrides) {
                 Ok(preset) => scenarios.push(Scenario { preset, mutant }),
                 Err(refusal) if may_skip => refusals.push(refusal),
                 Err(refusal) => return Err(refusal),
@@ -79,19 +79,18 @@ impl Check {
 
         let mut known = Reduction::OF_PRESETS.to_vec();
         known.retain(|it| scenarios.iter().any(|scenario| it.applies_to(&scenario.preset.plan)));
-        for setting in self.all_settings() {
-            if let Some(name) = setting.strip_prefix("no-reduction=") {
-                Reductions::default().switch_off(name.trim(), &known)?;
-            }
+        // All presets have the same overrides.
+        for name in scenarios[0].preset.overridden("no-reduction") {
+            Reductions::default().switch_off(name, &known)?;
         }
         Ok(())
     }
 
     /// Returns the lines that the arguments add to each preset.
-    fn all_settings(&self) -> Vec<String> {
+    fn all_overrides(&self) -> Vec<String> {
         let switches = self.no_reduction.iter().map(|name| format!("no-reduction={name}"));
         let without = self.without.iter().map(|name| format!("without={name}"));
-        self.settings.iter().cloned().chain(without).chain(switches).collect()
+        self.overrides.iter().cloned().chain(without).chain(switches).collect()
     }
 
     /// The presets that the arguments name. A subject stands for its presets, the smallest first.
@@ -112,7 +111,7 @@ impl Check {
     /// Whether it explores the presets of this crate as they are, and generated ones as well.
     pub(super) fn is_suite(&self) -> bool {
         let changes =
-            self.mutant.is_some() || self.steps.is_some() || !self.all_settings().is_empty();
+            self.mutant.is_some() || self.steps.is_some() || !self.all_overrides().is_empty();
         self.presets.is_empty() && !changes
     }
 }

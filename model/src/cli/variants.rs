@@ -38,8 +38,8 @@ const INCREMENTED_BUDGETS: [&str; 14] = [
 ];
 /// The further events of a corruption with its repair, which no single budget allows.
 const REPAIRED_CORRUPTION: [(&str, u32); 3] = [("corrupt", 1), ("recover", 2), ("view-bump", 1)];
-/// Settings and limits that few presets have.
-const SETTINGS: [&str; 10] = [
+/// Switches and limits that few presets have.
+const RARE_LINES: [&str; 10] = [
     "no-reduction=all",
     "large-object-bytes=1",
     "digest-read-bytes=1",
@@ -61,27 +61,27 @@ fn variants(max_states: u64) -> Vec<Scenario> {
     for preset in Preset::all().iter().filter(small).filter(|preset| !preset.is_crossing()) {
         let mut changes = Vec::from(INCREMENTED_BUDGETS.map(|name| vec![raised(preset, name, 1)]));
         changes.push(REPAIRED_CORRUPTION.map(|(name, more)| raised(preset, name, more)).into());
-        for setting in SETTINGS {
-            if setting.split_once('=').is_some_and(|(name, _)| preset.line(name).is_none()) {
-                changes.push(vec![setting.to_owned()]);
+        for line in RARE_LINES {
+            if line.split_once('=').is_some_and(|(name, _)| preset.line(name).is_none()) {
+                changes.push(vec![line.to_owned()]);
             }
         }
 
-        let varied = changes.iter().filter_map(|settings| vary(preset, settings));
+        let varied = changes.iter().filter_map(|overrides| vary(preset, overrides));
         all.extend(varied.map(|preset| Scenario { preset, mutant: None }));
     }
     all
 }
 
-/// Returns the setting that allows `more` events of a budget than the preset does.
+/// Returns the override that allows `more` events of a budget than the preset does.
 fn raised(preset: &Preset, budget: &str, more: u32) -> String {
     let times = preset.line(budget).and_then(|times| times.parse().ok()).unwrap_or(0_u32);
     format!("{budget}={}", times + more)
 }
 
-/// Returns a preset with further settings, unless it has no use or no room for them.
-fn vary(preset: &Preset, settings: &[String]) -> Option<Preset> {
-    let mut variant = Preset::find(&preset.name, settings).ok()?;
+/// Returns a preset with further overrides, unless it has no use or no room for them.
+fn vary(preset: &Preset, overrides: &[String]) -> Option<Preset> {
+    let mut variant = Preset::find(&preset.name, overrides).ok()?;
     if requires_more_than_is_guaranteed(&variant, preset) {
         return None;
     }
@@ -122,14 +122,14 @@ pub fn fast_variants() -> Vec<(Preset, u64)> {
     all.map(|scenario| (scenario.preset, MAX_STATES)).collect()
 }
 
-/// Returns the presets with another N that accept N = 3, the default, with that setting.
+/// Returns the presets with another N that accept N = 3, the default, with that override.
 pub fn variants_with_three_owners() -> Vec<Preset> {
     let has_other_n = |preset: &&Preset| match &preset.plan {
         Plan::World(plan) => plan.owners != 3,
         Plan::Decrees(plan) => plan.owners != 3,
     };
-    let settings = ["n=3".to_owned()];
-    Preset::all().iter().filter(has_other_n).filter_map(|preset| vary(preset, &settings)).collect()
+    let overrides = ["n=3".to_owned()];
+    Preset::all().iter().filter(has_other_n).filter_map(|preset| vary(preset, &overrides)).collect()
 }
 
 /// [Explores](bounded::explore) the variants.

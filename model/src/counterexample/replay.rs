@@ -17,7 +17,7 @@ use crate::{
 /// A preset and the mutant that replaces a rule: the start of an exploration and of its replay.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// The preset, with the settings of the command line.
+    /// The preset, with the overrides of the command line.
     pub preset: Preset,
     /// The mutant, if there is one.
     pub mutant: Option<Mutant>,
@@ -97,7 +97,7 @@ impl fmt::Display for Scenario {
     /// `owners-crash crash=2 with ack-before-sync`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.preset.name)?;
-        self.preset.settings.iter().try_for_each(|setting| write!(f, " {setting}"))?;
+        self.preset.overrides.iter().try_for_each(|line| write!(f, " {line}"))?;
         self.mutant.map_or(Ok(()), |mutant| write!(f, " with {mutant}"))
     }
 }
@@ -114,7 +114,7 @@ pub fn write(scenario: &Scenario, found: &Counterexample, commit: &str) -> Strin
     let mut text = format!("{TITLE} {FORMAT}\npreset: {}\n", scenario.preset.name);
     let mut line = |line: &str| text.extend([line, "\n"]);
     if Preset::named(&scenario.preset.name).is_some() {
-        scenario.preset.settings.iter().for_each(|setting| line(&format!("set: {setting}")));
+        scenario.preset.overrides.iter().for_each(|text| line(&format!("set: {text}")));
     } else {
         scenario.preset.to_string().lines().for_each(|own| line(&format!("line: {own}")));
     }
@@ -138,7 +138,7 @@ struct Header<'a> {
     /// The name of the preset, with its line number.
     preset: Option<(usize, &'a str)>,
     preset_lines: Vec<&'a str>,
-    settings: Vec<String>,
+    overrides: Vec<String>,
     mutant: Option<Mutant>,
     commit: &'a str,
     expected: Option<Property>,
@@ -155,7 +155,7 @@ impl<'a> Header<'a> {
         match key {
             "preset" => self.preset = Some((at, value)),
             "line" => self.preset_lines.push(value),
-            "set" => self.settings.push(value.to_owned()),
+            "set" => self.overrides.push(value.to_owned()),
             "mutant" => self.mutant = Some(Mutant::named(value).ok_or_else(|| unknown("mutant"))?),
             "commit" => self.commit = value,
             "violates" if value == "nothing" => {}
@@ -242,7 +242,7 @@ impl Replay {
         } else {
             header.preset_lines.join("\n")
         };
-        let preset = Preset::checked(name, &preset_text, &header.settings);
+        let preset = Preset::checked(name, &preset_text, &header.overrides);
         let preset = preset.map_err(|why| wrong(at, format!("{name}: {why}")))?;
         Ok(Self {
             scenario: Scenario { preset, mutant: header.mutant },

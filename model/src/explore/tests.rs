@@ -19,10 +19,10 @@ use crate::{
 const MESSAGE: &str = "a replica never sends to itself";
 
 /// Returns a world in which the fallback n2 has a hint for itself.
-fn hint_for_itself(settings: &str) -> World {
+fn hint_for_itself(overrides: &str) -> World {
     let text = "fallbacks: 1\nclient: put at n2\nsuspects: n2 n1\nbegins-after: c1.1\n\
                 unreachable: n1\n";
-    let preset = Preset::read("doctored", &format!("{text}{settings}"), &[]).expect("a preset");
+    let preset = Preset::read("doctored", &format!("{text}{overrides}"), &[]).expect("a preset");
     let mut world = World::new(preset.world(), None);
     let key = world.setup.keys[0].clone();
     let targets = HintTargets::new(world.newest().id(), [world.node(1)]);

@@ -63,7 +63,7 @@ pub struct Preset {
     /// The approximate number of states, if known. Small presets are explored first.
     pub states: Option<u64>,
     /// The `--set` overrides from the command line.
-    pub settings: Vec<String>,
+    pub overrides: Vec<String>,
     text: String,
 }
 
@@ -150,8 +150,8 @@ impl Preset {
     }
 
     /// The preset of that name, or in the file at that path, with further lines such as `crash=2`.
-    pub fn find(name: &str, settings: &[String]) -> Result<Self, ErrorMessage> {
-        Self::from_text(name, &Self::text_of(name)?, settings)
+    pub fn find(name: &str, overrides: &[String]) -> Result<Self, ErrorMessage> {
+        Self::from_text(name, &Self::text_of(name)?, overrides)
     }
 
     /// Returns the text of the built-in preset of that name, or else of the file at that path.
@@ -166,11 +166,11 @@ impl Preset {
     pub(crate) fn from_text(
         name: &str,
         text: &str,
-        settings: &[String],
+        overrides: &[String],
     ) -> Result<Self, ErrorMessage> {
-        read::lines(text, settings)
+        read::lines(text, overrides)
             .and_then(|lines| read::refuse_repeated(&lines))
-            .and_then(|()| Self::checked(name, text, settings))
+            .and_then(|()| Self::checked(name, text, overrides))
             .map_err(|message| format!("{name}: {message}"))
     }
 
@@ -178,14 +178,14 @@ impl Preset {
     pub(crate) fn checked(
         name: &str,
         text: &str,
-        settings: &[String],
+        overrides: &[String],
     ) -> Result<Self, ErrorMessage> {
-        let preset = Self::read(name, text, settings)?;
+        let preset = Self::read(name, text, overrides)?;
         // If the warm-up of a built-in preset no longer finishes, the search must show the core's
         // bug.
-        let was_explored = settings.is_empty()
+        let was_explored = overrides.is_empty()
             && Self::named(name).is_some_and(|it| it.states.is_some() || it.is_enumerated());
-        validate::validate(&preset.plan, &read::lines(text, settings)?, was_explored)?;
+        validate::validate(&preset.plan, &read::lines(text, overrides)?, was_explored)?;
         Ok(preset)
     }
 
@@ -213,7 +213,7 @@ impl Preset {
 
     /// The lines of its file, followed by those of the command line.
     fn lines(&self) -> Vec<read::Line<'_>> {
-        read::lines(&self.text, &self.settings).expect("the preset was read from these lines")
+        read::lines(&self.text, &self.overrides).expect("the preset was read from these lines")
     }
 
     /// Returns the value of the last line with this key.
@@ -246,7 +246,7 @@ impl Preset {
 
     /// Returns what makes a complete search vacuous: each `shows` event that did not occur, each
     /// `require` property that was not exercised, each budget or task that no path used, and the
-    /// lack of any exercised property. It leaves out what the user's settings have switched off.
+    /// lack of any exercised property. It leaves out what the user's overrides have switched off.
     pub fn missing(&self, seen: &Witnesses) -> Vec<String> {
         let is_waived = self.has_switched_off();
         let mut missing = self.unseen(seen, |is_requested| is_requested || !is_waived);

@@ -21,11 +21,10 @@ impl Preset {
     }
 
     /// Returns a sentence for each `--set` that changes less than it seems to.
-    pub(crate) fn unchanged_by_settings(&self) -> Vec<String> {
-        let (of_file, settings): (Vec<Line<'_>>, Vec<Line<'_>>) =
+    pub(crate) fn unchanged_by_overrides(&self) -> Vec<String> {
+        let (of_file, overrides): (Vec<Line<'_>>, Vec<Line<'_>>) =
             self.lines().into_iter().partition(|line| line.number.is_some());
-        let note = |setting: &Line<'_>| {
-            let Line { key, value, .. } = *setting;
+        let note = |&Line { key, value, .. }: &Line<'_>| {
             let rest = if LIST_KEYS.contains(&key) {
                 let is_added = of_file.iter().any(|line| line.key == key);
                 is_added.then(|| format!("adds to the preset's `{key}` lines, and replaces none"))
@@ -36,19 +35,25 @@ impl Preset {
             };
             Some(format!("--set {key}={value} {}", rest?))
         };
-        settings.iter().filter_map(note).collect()
+        overrides.iter().filter_map(note).collect()
+    }
+
+    /// Returns the values that the command line gives to a key.
+    pub(crate) fn overridden(&self, key: &str) -> impl Iterator<Item = &str> {
+        let lines = self.lines().into_iter();
+        lines.filter(move |line| line.number.is_none() && line.key == key).map(|line| line.value)
     }
 
     /// Whether the command line switches off a mechanism, or an event or the fallbacks of the file.
     pub(super) fn has_switched_off(&self) -> bool {
-        let (of_file, settings): (Vec<Line<'_>>, Vec<Line<'_>>) =
+        let (of_file, overrides): (Vec<Line<'_>>, Vec<Line<'_>>) =
             self.lines().into_iter().partition(|line| line.number.is_some());
         let is_off = |line: &Line<'_>| line.value == "no" || line.value.parse() == Ok(0_u8);
-        settings.iter().any(|setting| {
-            let key = setting.key;
+        overrides.iter().any(|line| {
+            let key = line.key;
             let is_switch = Budget::named(key).is_some() || ["fallbacks", "trees"].contains(&key);
             let was_on = of_file.iter().rfind(|line| line.key == key).is_some_and(|it| !is_off(it));
-            key == "without" || (is_switch && was_on && is_off(setting))
+            key == "without" || (is_switch && was_on && is_off(line))
         })
     }
 }

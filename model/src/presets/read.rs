@@ -43,7 +43,7 @@ const IMPLYING_KEYS: [&str; 2] = ["key-owners", "proposing"];
 /// A line of a file: `key: value`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line<'a> {
-    /// The line number, or `None` for a command-line setting.
+    /// The line number, or `None` for a command-line override.
     pub(super) number: Option<usize>,
     pub(super) key: &'a str,
     pub(super) value: &'a str,
@@ -121,11 +121,11 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Splits a file into its lines. `settings` are further lines, with `=` in place of the colon, that
-/// come after those of the file.
+/// Splits a file into its lines. `overrides` are further lines, with `=` in place of the colon,
+/// that come after those of the file.
 pub(super) fn lines<'a>(
     text: &'a str,
-    settings: &'a [String],
+    overrides: &'a [String],
 ) -> Result<Vec<Line<'a>>, ErrorMessage> {
     let mut lines = Vec::new();
     for (line, number) in text.lines().zip(1..) {
@@ -141,13 +141,13 @@ pub(super) fn lines<'a>(
             .ok_or_else(|| format!("line {number}: `{content}` is not `key: value`"))?;
         lines.push(Line::new(Some(number), key, value));
     }
-    for setting in settings {
-        if setting.len() > MAX_LINE_BYTES || setting.contains('\n') {
+    for line in overrides {
+        if line.len() > MAX_LINE_BYTES || line.contains('\n') {
             return Err(format!("--set takes one line of at most {MAX_LINE_BYTES} bytes"));
         }
-        let (key, value) = setting
+        let (key, value) = line
             .split_once('=')
-            .ok_or_else(|| format!("--set {setting}: expected NAME=VALUE, such as crash=2"))?;
+            .ok_or_else(|| format!("--set {line}: expected NAME=VALUE, such as crash=2"))?;
         lines.push(Line::new(None, key, value));
     }
     Ok(lines)
@@ -162,7 +162,7 @@ fn without_comment(line: &str) -> &str {
     }
 }
 
-/// Refuses a setting that the file, or the command line, gives twice.
+/// Refuses a key that the file, or the command line, gives twice.
 pub(super) fn refuse_repeated(lines: &[Line<'_>]) -> Result<(), ErrorMessage> {
     let mut seen = BTreeMap::new();
     for line in lines.iter().filter(|line| !line.is_repeatable()) {
@@ -178,9 +178,9 @@ pub(super) fn refuse_repeated(lines: &[Line<'_>]) -> Result<(), ErrorMessage> {
 }
 
 impl Preset {
-    /// Parses a file and the `NAME=VALUE` settings that follow its lines. Unlike [`Preset::find`],
+    /// Parses a file and the `NAME=VALUE` overrides that follow its lines. Unlike [`Preset::find`],
     /// this does not check that the lines are consistent with each other.
-    pub fn read(name: &str, text: &str, settings: &[String]) -> Result<Self, ErrorMessage> {
+    pub fn read(name: &str, text: &str, overrides: &[String]) -> Result<Self, ErrorMessage> {
         let mut preset = Self {
             name: name.to_owned(),
             why: String::new(),
@@ -191,11 +191,11 @@ impl Preset {
             is_drawn: false,
             expects: None,
             states: None,
-            settings: settings.to_vec(),
+            overrides: overrides.to_vec(),
             text: text.to_owned(),
         };
         let mut of_plan = Vec::new();
-        for line in lines(text, settings)? {
+        for line in lines(text, overrides)? {
             // A budget from the command line must be spent, whatever the file says.
             if line.number.is_none() {
                 preset.idle.retain(|budget| budget.name() != line.key);

@@ -6,9 +6,9 @@ use cartwheel_model::{cli::Outcome, presets::Preset};
 use crate::run_model;
 
 /// Checks a preset with these `--set` values.
-fn check(preset: &str, settings: &[&str]) -> (Outcome, String) {
+fn check(preset: &str, overrides: &[&str]) -> (Outcome, String) {
     let mut words = vec!["check", preset];
-    words.extend(settings.iter().flat_map(|setting| ["--set", setting]));
+    words.extend(overrides.iter().flat_map(|line| ["--set", line]));
     run_model(&words)
 }
 
@@ -36,7 +36,7 @@ fn plain_check_skips_the_examples() {
 
 #[test]
 fn a_fixed_configuration_passes_and_names_the_property() {
-    for (name, settings) in [
+    for (name, overrides) in [
         ("lww-loses-a-write", &["conflict=siblings"][..]),
         ("stale-read", &["r=2", "w=2"]),
         ("sloppy-stale-read", &["replica-timeout=0"]),
@@ -45,7 +45,7 @@ fn a_fixed_configuration_passes_and_names_the_property() {
         ("monotonic-reads", &["owners=2", "r=2"]),
     ] {
         let expected = Preset::named(name).and_then(|example| example.expects).expect("an example");
-        let (outcome, said) = check(name, settings);
+        let (outcome, said) = check(name, overrides);
         assert_eq!(outcome, Outcome::Holds, "{said}");
         assert!(said.contains(&format!("✓ {expected}")), "{said}");
     }
@@ -55,8 +55,8 @@ fn a_fixed_configuration_passes_and_names_the_property() {
 fn reads_are_fresh_exactly_if_the_quorums_overlap() {
     for n in 2..=3 {
         for (r, w) in (1..=n).flat_map(|r| (1..=n).map(move |w| (r, w))) {
-            let settings = [&*format!("owners={n}"), &*format!("r={r}"), &*format!("w={w}")];
-            let (outcome, said) = check("stale-read", &settings);
+            let overrides = [&*format!("owners={n}"), &*format!("r={r}"), &*format!("w={w}")];
+            let (outcome, said) = check("stale-read", &overrides);
             assert_eq!(outcome == Outcome::Holds, r + w > n, "{said}");
         }
     }
@@ -88,13 +88,13 @@ fn a_monitor_that_no_request_exercises_is_no_pass() {
 
 #[test]
 fn a_monitor_takes_the_loser_of_last_write_wins_for_removed() {
-    let settings = [
+    let overrides = [
         "require=strict reads are monotonic",
         "client=get at n1 strict, get at n1 strict",
         "crash=0",
         "handoff=0",
     ];
-    let (_, said) = check("last-write", &settings);
+    let (_, said) = check("last-write", &overrides);
     assert!(said.contains("✓ strict reads are monotonic"), "{said}");
 }
 

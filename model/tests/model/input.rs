@@ -79,8 +79,8 @@ fn a_replay_without_a_count_shows_a_violation_but_no_fix() {
 
 #[test]
 fn a_request_shows_its_quorum_and_set_says_what_it_left() {
-    let settings = ["--set=w=2", "--set=client=put at n2 quorum 1", "--set=r=2"];
-    let (outcome, said) = run_model(&[&["check", "lost-disk"][..], &settings].concat());
+    let overrides = ["--set=w=2", "--set=client=put at n2 quorum 1", "--set=r=2"];
+    let (outcome, said) = run_model(&[&["check", "lost-disk"][..], &overrides].concat());
     assert_eq!(outcome, Outcome::Violated, "{said}");
     for expected in [
         "--set w=2 does not change that c2.1 has W=1 (`quorum 1`)\n",

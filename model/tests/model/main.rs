@@ -9,10 +9,10 @@ mod examples;
 mod input;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod overrides;
 mod presets;
 mod reductions;
 mod rules;
-mod settings;
 mod ticks;
 mod validation;
 

@@ -29,7 +29,8 @@ pub struct Report {
     /// What was run, in a few words.
     pub subject: String,
     /// The rows of the table, the default first.
-    pub settings: Vec<Setting>,
+    #[serde(rename = "settings")]
+    pub rows: Vec<Row>,
     /// Whether an interrupt left runs out.
     pub is_incomplete: bool,
     /// The delays under which freshness was measured, as a sentence.
@@ -40,7 +41,7 @@ pub struct Report {
 
 /// One row of the table.
 #[derive(Debug, Serialize)]
-pub struct Setting {
+pub struct Row {
     /// Its name, such as `(3,1,1)`.
     pub name: String,
     /// One for each seed.
@@ -57,11 +58,11 @@ pub struct Run {
     pub command: String,
     /// Its directory, relative to the comparison's.
     pub dir: Option<PathBuf>,
-    /// The properties that it violated although its setting promises them.
+    /// The properties that it violated although its configuration promises them.
     pub violated: Vec<String>,
-    /// The properties that it violated, and that its setting does not promise.
+    /// The properties that it violated, and that its configuration does not promise.
     pub waived: Vec<String>,
-    /// Those of them that its setting would promise, had it lost fewer disks.
+    /// Those of them that its configuration would promise, had it lost fewer disks.
     pub waived_for_disks: Vec<String>,
     /// The number of faults that took effect, by nemesis.
     pub faults: BTreeMap<String, u64>,
@@ -76,7 +77,7 @@ pub struct Run {
 /// The chance that a read returns a write, by the time since its acknowledgement.
 #[derive(Debug, Serialize)]
 pub struct Curve {
-    /// The name of the setting.
+    /// The name of the configuration.
     pub name: String,
     /// The points, in the order of time.
     pub points: Vec<Freshness>,
@@ -93,22 +94,22 @@ pub struct Freshness {
 }
 
 impl Report {
-    /// Returns invalid if a setting broke its own promises, and else unknown if a run was
+    /// Returns invalid if a configuration broke its own promises, and else unknown if a run was
     /// inconclusive or is missing.
     pub fn verdict(&self) -> Verdict {
-        let runs = self.settings.iter().flat_map(|setting| &setting.runs);
+        let runs = self.rows.iter().flat_map(|row| &row.runs);
         let best = if self.is_incomplete { Verdict::Unknown } else { Verdict::Valid };
         runs.map(Run::verdict).fold(best, Verdict::and)
     }
 
     /// Prints the table and the verdict, and writes the files.
     pub fn publish(&self, dir: &RunDir) -> anyhow::Result<()> {
-        let table = Table::new(&self.settings);
+        let table = Table::new(&self.rows);
         say(&format!("\n{}; ranges are over the seeds\n\n{}\n", self.subject, table.text()));
         say(&format!("{}\n", self.faults().join("\n")));
         say("Each row's worst run, in order. `campaign` counts any loss or outage as INVALID:");
-        for setting in &self.settings {
-            say(&format!("  {}", setting.worst().map_or("(none)", |run| &run.command)));
+        for row in &self.rows {
+            say(&format!("  {}", row.worst().map_or("(none)", |run| &run.command)));
         }
         say(&format!("\n{}: {}", self.verdict().to_string().to_uppercase(), self.headline()));
         self.problems().for_each(|problem| say(&format!("  {problem}")));
@@ -123,32 +124,33 @@ impl Report {
 
     fn headline(&self) -> &'static str {
         match self.verdict() {
-            Verdict::Valid => "every setting kept the guarantees that it makes",
-            Verdict::Invalid => "a setting broke a guarantee that it makes",
+            Verdict::Valid => "every configuration kept the guarantees that it makes",
+            Verdict::Invalid => "a configuration broke a guarantee that it makes",
             Verdict::Unknown => "not every run was conclusive",
         }
     }
 
-    /// Names the faults of the default setting, and those of each setting that had others.
+    /// Names the faults of the default configuration, and those of each configuration that had
+    /// others.
     fn faults(&self) -> Vec<String> {
-        let default = self.settings.iter().find_map(Setting::faults);
+        let default = self.rows.iter().find_map(Row::faults);
         let mut sentences = Vec::from_iter(default.iter().map(|text| format!("Faults: {text}.")));
-        for setting in &self.settings {
-            if let Some(text) = setting.faults()
+        for row in &self.rows {
+            if let Some(text) = row.faults()
                 && Some(&text) != default.as_ref()
             {
-                sentences.push(format!("Faults of {}: {text}.", setting.name));
+                sentences.push(format!("Faults of {}: {text}.", row.name));
             }
         }
         sentences
     }
 
     fn problems(&self) -> impl Iterator<Item = String> {
-        self.settings.iter().flat_map(Setting::problems)
+        self.rows.iter().flat_map(Row::problems)
     }
 }
 
-impl Setting {
+impl Row {
     /// Lists the faults that took effect in any run; `None` if no run was measured.
     fn faults(&self) -> Option<String> {
         let measured = self.runs.iter().filter(|run| run.measurements.is_some());
@@ -239,6 +241,6 @@ mod tests {
              W disks are lost",
             "w, 1 of 3 runs (first: seed 2): violated \"b\", which it does not promise",
         ];
-        assert_eq!(Setting { name: "w".to_owned(), runs }.problems(), expected);
+        assert_eq!(Row { name: "w".to_owned(), runs }.problems(), expected);
     }
 }

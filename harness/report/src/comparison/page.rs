@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use cartwheel_campaign::words::escape;
 
 use super::{
-    Curve, Report, Setting,
+    Curve, Report, Row,
     table::{Column, MEDIAN, P99, STALE, Table},
 };
 use crate::{
@@ -31,7 +31,7 @@ pub(super) fn render(report: &Report, table: &Table) -> String {
 <body>
 <header><h1 class="{class}">{verdict}</h1><p>{subject}</p>
 <small>Cartwheel {version}</small></header>
-<p>A loss or an outage that a setting does not promise to prevent is a measurement. Apart from
+<p>A loss or an outage that a configuration does not promise to prevent is a measurement. Apart from
 those, {headline}.</p>
 <ul>{problems}</ul>
 <p>{faults}</p>
@@ -50,7 +50,7 @@ additions.</p>
 <table class="rows keys">{meanings}</table>
 <h2>Worst runs</h2>
 <p class="note">These have the most losses, and then the longest outages. As a campaign, a run is
-INVALID if it breaks any guarantee of the default setting.</p>
+INVALID if it breaks any guarantee of the default configuration.</p>
 <table class="rows keys">{worst}</table>
 <p><a href="results.json">results.json</a> has the figures of every run.</p>
 </body>
@@ -64,12 +64,12 @@ INVALID if it breaks any guarantee of the default setting.</p>
         problems = problems.collect::<String>(),
         faults = escape(&report.faults().join(" ")),
         table = figures(table),
-        median = against_staleness(&report.settings, &MEDIAN, "Median latency, ms", Scale::Linear),
-        p99 = against_staleness(&report.settings, &P99, "p99 latency, ms", Scale::Logarithmic),
+        median = against_staleness(&report.rows, &MEDIAN, "Median latency, ms", Scale::Linear),
+        p99 = against_staleness(&report.rows, &P99, "p99 latency, ms", Scale::Logarithmic),
         freshness = freshness(&report.freshness),
         delays = escape(&report.freshness_delays),
         meanings = table.columns.iter().map(meaning).collect::<String>(),
-        worst = report.settings.iter().filter_map(worst_run).collect::<String>(),
+        worst = report.rows.iter().filter_map(worst_run).collect::<String>(),
     )
 }
 
@@ -85,21 +85,16 @@ fn figures(table: &Table) -> String {
     html + "</tr></table>"
 }
 
-fn against_staleness(
-    settings: &[Setting],
-    latency: &Column,
-    title: &'static str,
-    scale: Scale,
-) -> String {
-    let cross = |setting: &Setting| {
-        let [left, right] = setting.range(STALE.figure)?;
-        let [low, high] = setting.range(latency.figure)?;
+fn against_staleness(rows: &[Row], latency: &Column, title: &'static str, scale: Scale) -> String {
+    let cross = |row: &Row| {
+        let [left, right] = row.range(STALE.figure)?;
+        let [low, high] = row.range(latency.figure)?;
         let x = left.midpoint(right);
         let y = low.midpoint(high);
         let lines = vec![vec![[left, y], [right, y]], vec![[x, low], [x, high]]];
-        Some(Series { name: setting.name.clone(), mark: [x, y], lines })
+        Some(Series { name: row.name.clone(), mark: [x, y], lines })
     };
-    let series = settings.iter().filter_map(cross).collect();
+    let series = rows.iter().filter_map(cross).collect();
     Plot { title, x_title: "stale reads, %", scale, series }.render()
 }
 
@@ -119,11 +114,11 @@ fn freshness(curves: &[Curve]) -> String {
     Plot { title: "Chance that a read is fresh, %", x_title, scale: Scale::Linear, series }.render()
 }
 
-fn worst_run(setting: &Setting) -> Option<String> {
-    let run = setting.worst()?;
+fn worst_run(row: &Row) -> Option<String> {
+    let run = row.worst()?;
     let mut html = format!("<code>{}</code>", escape(&run.command));
     if let Some(dir) = &run.dir {
         let _ = write!(html, r#" <a href="{}/report.html">report</a>"#, escape(dir.to_str()?));
     }
-    Some(format!("<tr><th>{}</th><td>{html}</td></tr>", escape(&setting.name)))
+    Some(format!("<tr><th>{}</th><td>{html}</td></tr>", escape(&row.name)))
 }

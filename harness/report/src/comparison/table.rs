@@ -1,6 +1,6 @@
-//! The table of a comparison: a row for each setting, and each figure's range over the seeds.
+//! The table of a comparison: a row for each configuration, and each figure's range over the seeds.
 
-use super::Setting;
+use super::Row;
 use crate::Measurements;
 
 /// One figure.
@@ -86,21 +86,20 @@ const COLUMNS: [Column; 13] = [
 /// The columns that any run has measured, and their cells.
 pub(super) struct Table {
     pub(super) columns: Vec<&'static Column>,
-    /// Each row begins with the name of its setting.
+    /// Each row begins with the name of its configuration.
     pub(super) rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    pub(super) fn new(settings: &[Setting]) -> Self {
-        let is_measured = |column: &&Column| {
-            settings.iter().any(|setting| setting.range(column.figure).is_some())
-        };
+    pub(super) fn new(rows: &[Row]) -> Self {
+        let is_measured =
+            |column: &&Column| rows.iter().any(|row| row.range(column.figure).is_some());
         let columns: Vec<_> = COLUMNS.iter().filter(is_measured).collect();
-        let row = |setting: &Setting| {
-            let cells = columns.iter().map(|column| cell(setting, column));
-            [setting.name.clone()].into_iter().chain(cells).collect()
+        let texts = |row: &Row| {
+            let cells = columns.iter().map(|column| cell(row, column));
+            [row.name.clone()].into_iter().chain(cells).collect()
         };
-        Self { rows: settings.iter().map(row).collect(), columns }
+        Self { rows: rows.iter().map(texts).collect(), columns }
     }
 
     /// Formats the table for a terminal.
@@ -121,13 +120,13 @@ impl Table {
 }
 
 /// Formats a figure's range. It ends in `?` if a run lacks the figure.
-fn cell(setting: &Setting, column: &Column) -> String {
-    let mut text = match setting.range(column.figure).map(|range| range.map(number)) {
+fn cell(row: &Row, column: &Column) -> String {
+    let mut text = match row.range(column.figure).map(|range| range.map(number)) {
         Some([least, greatest]) if least == greatest => least,
         Some([least, greatest]) => format!("{least}-{greatest}"),
         None => String::new(),
     };
-    let mut measurements = setting.runs.iter().map(|run| run.measurements.as_ref());
+    let mut measurements = row.runs.iter().map(|run| run.measurements.as_ref());
     if text.is_empty() || measurements.any(|of| of.and_then(column.figure).is_none()) {
         text.push('?');
     }
@@ -163,7 +162,7 @@ mod tests {
                 measurements: Some(Measurements { lost_count, ..Measurements::default() }),
                 ..Run::default()
             };
-            Table::new(&[Setting { name: "a".to_owned(), runs: lost.iter().map(run).collect() }])
+            Table::new(&[Row { name: "a".to_owned(), runs: lost.iter().map(run).collect() }])
         };
         assert_eq!(table(&[Some(7), Some(2), Some(4)]).rows[0][1], "2-7");
         assert_eq!(table(&[Some(0), Some(0)]).rows[0][1], "0");

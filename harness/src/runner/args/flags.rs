@@ -19,8 +19,8 @@ use cartwheel_scenarios::SeedRange;
 use clap::{Args, builder::RangedI64ValueParser};
 
 use super::{
-    BadArguments, CampaignSpec, MAX_NODES, MAX_ZONES, command::Typed, partitions,
-    platform::flags::PlatformFlags, rate, setting, zones,
+    BadArguments, CampaignSpec, MAX_NODES, MAX_ZONES, command::Typed, configuration, partitions,
+    platform::flags::PlatformFlags, rate, zones,
 };
 
 /// The flags that only shape a generated schedule. `--schedule` replaces them.
@@ -144,7 +144,7 @@ pub struct CampaignArgs {
     /// anti-entropy or vector-clocks (as lww-cart). All but the last are switched on again for the
     /// final reads
     #[arg(long, value_name = "NAMES", value_delimiter = ',',
-        value_parser = setting::parse_mechanism, help_heading = "Cluster")]
+        value_parser = configuration::parse_mechanism, help_heading = "Cluster")]
     pub without: Vec<Mechanism>,
     /// Number of partitions of the ring
     #[arg(long, help = partitions::help(), value_name = "N", help_heading = "Cluster")]
@@ -295,7 +295,7 @@ impl CampaignArgs {
             args: self,
         };
 
-        let mut spec = spec.with_schedule_applied()?.with_setting_applied()?;
+        let mut spec = spec.with_schedule_applied()?.with_configuration_applied()?;
         if let Some(hosts) = spec.platform.hosts() {
             spec.nodes = hosts.count();
         }

@@ -1,18 +1,18 @@
-//! The arguments of `cartwheel compare`, and the campaign flags that each setting stands for.
+//! The arguments of `cartwheel compare`, and the campaign flags that each configuration stands for.
 
 use std::{ffi::OsString, path::PathBuf};
 
 use cartwheel_scenarios::SeedRange;
 use clap::{Args, Command, FromArgMatches as _};
 
-use super::{Comparison, Variant};
+use super::{Comparison, Configuration};
 use crate::runner::{
     args::{BadArguments, CampaignArgs, CampaignSpec},
     binaries::pin_harness,
 };
 
-/// The settings that are compared with the default if the user names none.
-const SETTINGS: [&str; 9] = [
+/// The configurations that are compared with the default if the user names none.
+const DEFAULT_ROWS: [&str; 9] = [
     "r=1,w=1",
     "r=3,w=1",
     "r=1,w=3",
@@ -28,14 +28,14 @@ const RESERVED_FLAGS: [&str; 7] =
     ["--seed", "--seeds", "--on", "--store", "--measure", "--shrink", "--skip-simulator"];
 
 const HELP: &str = "\
-A setting is a comma-separated list of NAME=VALUE. NAME is a flag of `campaign`, such as n, r, w \
-or without. The mechanisms are sloppy-quorums, hinted-handoff, read-repair, anti-entropy and \
+A configuration is a comma-separated list of NAME=VALUE. NAME is a flag of `campaign`, such as n, \
+r, w or without. The mechanisms are sloppy-quorums, hinted-handoff, read-repair, anti-entropy and \
 vector-clocks, without which the last write wins. binary=FILE measures another build: its own \
 simulator, or its nodes with --on processes.
 
 Each run has 7 nodes and 40 operations per second for 60 s. It partitions and kills nodes, and \
-erases the disk of one that has taken writes in isolation. A loss or an outage that a setting does \
-not promise to prevent is a measurement, not a violation.
+erases the disk of one that has taken writes in isolation. A loss or an outage that a \
+configuration does not promise to prevent is a measurement, not a violation.
 
 Examples:
   cartwheel compare                                  # five quorums, and each mechanism off
@@ -46,65 +46,65 @@ Examples:
   cartwheel compare binary=old/cartwheel             # what does my change cost?
   cartwheel compare r=1,w=1 -- --zones 3 --zone-latency 70ms
 
-Exit codes: 0 every setting kept its guarantees, 1 one did not, 2 a run was inconclusive, 254 bad \
-arguments, 255 crashed.";
+Exit codes: 0 every configuration kept its guarantees, 1 one did not, 2 a run was inconclusive, \
+254 bad arguments, 255 crashed.";
 
 /// Arguments of `cartwheel compare`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = HELP)]
 pub struct CompareArgs {
-    /// Settings to compare with the default, (N,R,W) = (3,2,2) [default: (3,1,1), (3,3,1), (3,1,3),
-    /// (5,3,3), and the default without each mechanism]
-    #[arg(value_name = "SETTING", value_parser = parse_setting)]
-    settings: Vec<Overrides>,
-    /// Where to run: simulator, or processes, which takes over a minute per setting and seed
+    /// Configurations to compare with the default, (N,R,W) = (3,2,2) [default: (3,1,1), (3,3,1),
+    /// (3,1,3), (5,3,3), and the default without each mechanism]
+    #[arg(value_name = "CONFIG", value_parser = parse_overrides)]
+    configs: Vec<Overrides>,
+    /// Where to run: simulator, or processes, which takes over a minute per configuration and seed
     #[arg(long, value_parser = ["simulator", "processes"], default_value = "simulator",
         value_name = "BACKEND", hide_possible_values = true)]
     on: String,
-    /// Run each setting with these seeds (TO is excluded)
+    /// Run each configuration with these seeds (TO is excluded)
     #[arg(long, default_value = "1..4", value_name = "FROM..TO")]
     seeds: SeedRange,
     /// Directory for the report and the campaigns
     #[arg(long, default_value = "store", value_name = "DIR")]
     store: PathBuf,
-    /// Flags of `campaign` for all settings
+    /// Flags of `campaign` for all configurations
     #[arg(last = true, value_name = "FLAGS")]
     flags: Vec<String>,
 }
 
-/// The names and values of the flags in which a setting differs from the default.
+/// The names and values of the flags in which a configuration differs from the default.
 #[derive(Clone, Debug, Default)]
 struct Overrides(Vec<(String, String)>);
 
 impl CompareArgs {
-    /// Resolves the campaign of each setting. `binary` is the first word of the command line.
+    /// Resolves the campaign of each configuration. `binary` is the first word of the command line.
     ///
     /// # Errors
-    /// Fails if `campaign` would refuse the flags of a setting.
+    /// Fails if `campaign` would refuse the flags of a configuration.
     pub fn resolve(self, binary: &OsString) -> Result<Comparison, BadArguments> {
-        let mut settings = self.settings.clone();
-        if settings.is_empty() {
-            settings.extend(SETTINGS.map(|text| parse_setting(text).expect("a valid setting")));
+        let mut given = self.configs.clone();
+        if given.is_empty() {
+            given.extend(DEFAULT_ROWS.map(|text| parse_overrides(text).expect("valid overrides")));
         }
-        settings.insert(0, Overrides::default());
+        given.insert(0, Overrides::default());
 
-        let mut variants: Vec<Variant> = Vec::new();
-        for overrides in &settings {
-            let variant = self.variant(overrides, binary).map_err(|BadArguments(why)| {
+        let mut configs: Vec<Configuration> = Vec::new();
+        for overrides in &given {
+            let config = self.row(overrides, binary).map_err(|BadArguments(why)| {
                 let pairs = overrides.0.iter().map(|(name, value)| format!("{name}={value}"));
                 match pairs.collect::<Vec<_>>().join(",").as_str() {
                     "" => BadArguments(why),
-                    text => BadArguments(format!("in the setting {text}: {why}")),
+                    text => BadArguments(format!("in the configuration {text}: {why}")),
                 }
             })?;
-            if variants.iter().all(|other| other.name != variant.name) {
-                variants.push(variant);
+            if configs.iter().all(|other| other.name != config.name) {
+                configs.push(config);
             }
         }
-        Ok(Comparison { variants, seeds: self.seeds.0, store: self.store })
+        Ok(Comparison { configs, seeds: self.seeds.0, store: self.store })
     }
 
-    fn variant(&self, overrides: &Overrides, binary: &OsString) -> Result<Variant, BadArguments> {
+    fn row(&self, overrides: &Overrides, binary: &OsString) -> Result<Configuration, BadArguments> {
         // Simulated nodes are part of their harness, so the other binary runs the whole campaign.
         let mut pairs = overrides.0.clone();
         let mut simulator = None;
@@ -138,7 +138,7 @@ impl CompareArgs {
             let refused = |why| BadArguments(format!("{why:#}"));
             crate::runner::simulated::settings(&spec, &plan).map_err(refused)?;
         }
-        Ok(Variant { name: overrides.name(&spec), flags, spec, simulator })
+        Ok(Configuration { name: overrides.name(&spec), flags, spec, simulator })
     }
 }
 
@@ -175,7 +175,7 @@ fn resolve_campaign(binary: &OsString, flags: &[String]) -> Result<CampaignSpec,
 }
 
 /// Parses `n=5,without=read-repair,anti-entropy`. A part without `=` continues the previous value.
-fn parse_setting(text: &str) -> Result<Overrides, String> {
+fn parse_overrides(text: &str) -> Result<Overrides, String> {
     let mut pairs: Vec<(String, String)> = Vec::new();
     for part in text.split(',') {
         match (part.split_once('='), pairs.last_mut()) {

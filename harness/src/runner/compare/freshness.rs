@@ -21,7 +21,7 @@ use cartwheel_protocol::{
 use cartwheel_report::comparison::{Curve, Freshness};
 use cartwheel_simulator::{Cluster, DiskSpeed, Network, RequestOutcome, Span};
 
-use super::Variant;
+use super::Configuration;
 use crate::runner::simulated;
 
 /// A round trip stays below the time after which a coordinator asks a fallback.
@@ -57,12 +57,16 @@ pub(super) fn delays() -> String {
     )
 }
 
-/// Returns a curve for each setting whose quorums or cluster differ from the earlier ones. The
-/// trials run this binary's core, so they say nothing about another binary's simulator.
-pub(super) fn curves(variants: &[Variant], seed: u64, stop: &Stop) -> anyhow::Result<Vec<Curve>> {
+/// Returns a curve for each configuration whose quorums or cluster differ from the earlier ones.
+/// The trials run this binary's core, so they say nothing about another binary's simulator.
+pub(super) fn curves(
+    configs: &[Configuration],
+    seed: u64,
+    stop: &Stop,
+) -> anyhow::Result<Vec<Curve>> {
     let mut plans = Vec::new();
     let mut seen = Vec::new();
-    for Variant { name, spec, .. } in variants.iter().filter(|it| it.simulator.is_none()) {
+    for Configuration { name, spec, .. } in configs.iter().filter(|it| it.simulator.is_none()) {
         let plan = spec.plan(seed)?;
         let latency = plan.zone_latency.clone();
         let cluster = (spec.quorums_of_clients(), spec.nodes, spec.zones, plan.spread, latency);

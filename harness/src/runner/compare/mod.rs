@@ -1,8 +1,8 @@
-//! `cartwheel compare`: runs the same seeds, clients and faults for several settings.
+//! `cartwheel compare`: runs the same seeds, clients and faults for several configurations.
 //!
 //! Each run is a child process of `campaign --measure`, so the command that a row prints is the one
-//! that ran. A campaign holds every setting to the default's guarantees. Here, a violation of one
-//! that the setting does not make becomes a measurement.
+//! that ran. A campaign holds every configuration to the default's guarantees. Here, a violation of
+//! one that the configuration does not make becomes a measurement.
 
 mod args;
 mod freshness;
@@ -30,7 +30,7 @@ pub use self::args::CompareArgs;
 use cartwheel_campaign::words::counted;
 use cartwheel_report::{
     Failure, Measurements,
-    comparison::{Report, Run, Setting},
+    comparison::{Report, Row, Run},
     run_dir::{self, LATEST, RunDir},
 };
 
@@ -41,18 +41,18 @@ use super::{
 };
 use crate::{pinned::PinnedBinary, runtime};
 
-/// The settings to compare, whose flags have been checked.
+/// The configurations to compare, whose flags have been checked.
 #[derive(Debug)]
 pub struct Comparison {
-    /// The default setting comes first.
-    variants: Vec<Variant>,
+    /// The default configuration comes first.
+    configs: Vec<Configuration>,
     seeds: Range<u64>,
     store: PathBuf,
 }
 
-/// The campaigns of one setting.
+/// The campaigns of one configuration.
 #[derive(Debug)]
-struct Variant {
+struct Configuration {
     name: String,
     /// The flags of `campaign`, without a seed.
     flags: Vec<String>,
@@ -72,9 +72,9 @@ struct Results {
 }
 
 impl Comparison {
-    /// Returns the campaign of each setting.
+    /// Returns the campaign of each configuration.
     pub fn specs(&self) -> impl Iterator<Item = &CampaignSpec> {
-        self.variants.iter().map(|variant| &variant.spec)
+        self.configs.iter().map(|config| &config.spec)
     }
 
     /// Runs all campaigns, and prints and writes the report. It must be called from the main
@@ -91,20 +91,21 @@ impl Comparison {
         let runtime = runtime::interruptible(&stop)?;
 
         let mut subject = self.subject();
-        say(&format!("comparing {}: {subject}", counted(self.variants.len() as u64, "setting")));
-        let settings = runtime.block_on(self.run_campaigns(binary.path(), &dir, &stop))?;
-        let finished = settings.iter().map(|setting| setting.runs.len() as u64).sum();
+        let configs = counted(self.configs.len() as u64, "configuration");
+        say(&format!("comparing {configs}: {subject}"));
+        let rows = runtime.block_on(self.run_campaigns(binary.path(), &dir, &stop))?;
+        let finished = rows.iter().map(|row| row.runs.len() as u64).sum();
         let is_incomplete = finished < self.run_count();
         if is_incomplete {
             subject += &format!(", interrupted after {}", counted(finished, "run"));
         }
         let freshness_delays = freshness::delays();
         let mut report =
-            Report { subject, settings, is_incomplete, freshness_delays, freshness: vec![] };
+            Report { subject, rows, is_incomplete, freshness_delays, freshness: vec![] };
         let mut simulated = Ok(());
         if !stop.is_requested() {
             say("simulating reads after writes without faults");
-            let curves = freshness::curves(&self.variants, self.seeds.start, &stop);
+            let curves = freshness::curves(&self.configs, self.seeds.start, &stop);
             match curves {
                 Ok(curves) => report.freshness = curves,
                 Err(_) if stop.is_requested() => say("interrupted, so the report lacks that plot"),
@@ -125,12 +126,12 @@ impl Comparison {
     }
 
     fn run_count(&self) -> u64 {
-        (self.seeds.end - self.seeds.start).saturating_mul(self.variants.len() as u64)
+        (self.seeds.end - self.seeds.start).saturating_mul(self.configs.len() as u64)
     }
 
-    /// Describes the runs of the default setting.
+    /// Describes the runs of the default configuration.
     fn subject(&self) -> String {
-        let spec = &self.variants[0].spec;
+        let spec = &self.configs[0].spec;
         let kind = if spec.platform.is_simulated() { "simulated node" } else { "real node" };
         let zones =
             if spec.zones > 1 { format!(" in {} zones", spec.zones) } else { String::new() };
@@ -144,40 +145,41 @@ impl Comparison {
     }
 
     /// Runs simulated campaigns on all cores. Real ones would slow each other down, so they take
-    /// turns, seed by seed: a busy spell of the machine then widens the ranges of several settings.
+    /// turns, seed by seed: a busy spell of the machine then widens the ranges of several
+    /// configurations.
     async fn run_campaigns(
         &self,
         binary: &Path,
         dir: &RunDir,
         stop: &Stop,
-    ) -> anyhow::Result<Vec<Setting>> {
-        let is_simulated = self.variants[0].spec.platform.is_simulated();
+    ) -> anyhow::Result<Vec<Row>> {
+        let is_simulated = self.configs[0].spec.platform.is_simulated();
         let jobs = if is_simulated { available_parallelism().map_or(1, NonZero::get) } else { 1 };
-        let rows = 0..self.variants.len();
-        let all = self.seeds.clone().flat_map(|seed| rows.clone().map(move |row| (row, seed)));
+        let numbers = 0..self.configs.len();
+        let all = self.seeds.clone().flat_map(|seed| numbers.clone().map(move |at| (at, seed)));
         let total = self.run_count();
-        let runs = all.take_while(|_| !stop.is_requested()).map(|(row, seed)| async move {
-            let store = format!("runs/{}-{seed}", row + 1);
-            let run = self.variants[row].run(seed, binary, dir, &store, stop).await?;
-            anyhow::Ok((row, run))
+        let runs = all.take_while(|_| !stop.is_requested()).map(|(at, seed)| async move {
+            let store = format!("runs/{}-{seed}", at + 1);
+            let run = self.configs[at].run(seed, binary, dir, &store, stop).await?;
+            anyhow::Ok((at, run))
         });
 
-        let setting = |variant: &Variant| Setting { name: variant.name.clone(), runs: Vec::new() };
-        let mut settings: Vec<_> = self.variants.iter().map(setting).collect();
+        let row = |config: &Configuration| Row { name: config.name.clone(), runs: Vec::new() };
+        let mut rows: Vec<_> = self.configs.iter().map(row).collect();
         let mut runs = stream::iter(runs).buffer_unordered(jobs);
         let mut finished = 0;
-        while let Some((row, run)) = runs.try_next().await? {
+        while let Some((at, run)) = runs.try_next().await? {
             let Some(run) = run else { continue };
             finished += 1;
-            say(&format!("run {finished} of {total}: {}, seed {}", settings[row].name, run.seed));
-            settings[row].runs.push(run);
+            say(&format!("run {finished} of {total}: {}, seed {}", rows[at].name, run.seed));
+            rows[at].runs.push(run);
         }
-        settings.iter_mut().for_each(|setting| setting.runs.sort_by_key(|run| run.seed));
-        Ok(settings)
+        rows.iter_mut().for_each(|row| row.runs.sort_by_key(|run| run.seed));
+        Ok(rows)
     }
 }
 
-impl Variant {
+impl Configuration {
     /// Runs one campaign in `store`, which is relative to `dir`; `None` if it is interrupted.
     async fn run(
         &self,

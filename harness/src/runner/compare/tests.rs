@@ -36,8 +36,8 @@ fn run_with(flags: &str, edit: impl FnOnce(&mut CampaignPlan)) -> Run {
     edit(&mut plan);
     let context = RunContext::create(&spec, None).expect("a directory");
     let verdict = simulated::run(&spec, &plan, &context).expect("a verdict").verdict;
-    let variant = Variant { name: String::new(), flags: Vec::new(), spec, simulator: None };
-    variant.read(seed, Some(verdict), context.dir.path()).expect("results")
+    let config = Configuration { name: String::new(), flags: Vec::new(), spec, simulator: None };
+    config.read(seed, Some(verdict), context.dir.path()).expect("results")
 }
 
 /// Returns the figures of a campaign that must keep its guarantees.
@@ -150,8 +150,8 @@ fn every_mechanism_buys_something() {
 #[test]
 #[ignore = "slow: simulates thousands of writes"]
 fn freshness_follows_from_the_delays() {
-    let comparison = resolve("r=1,w=1 without=read-repair").expect("settings");
-    let curves = freshness::curves(&comparison.variants, 1, &Stop::default()).expect("curves");
+    let comparison = resolve("r=1,w=1 without=read-repair").expect("valid flags");
+    let curves = freshness::curves(&comparison.configs, 1, &Stop::default()).expect("curves");
     let [overlapping, single] = &curves[..] else { panic!("{curves:?}") };
     assert!(overlapping.points.iter().all(|point| point.fresh_fraction == 1.0));
     for point in &single.points {
@@ -161,12 +161,12 @@ fn freshness_follows_from_the_delays() {
 }
 
 #[test]
-fn only_a_promise_that_the_setting_makes_can_be_violated() {
+fn only_a_promise_that_the_configuration_makes_can_be_violated() {
     let dir = tempfile::tempdir().expect("a directory");
     let results = serde_json::json!({ "measurements": Measurements::default() });
     fs::write(dir.path().join("results.json"), results.to_string()).expect("a file");
     let [loss, outage] = [Promise::NoLoss, Promise::Writable].map(Promise::claim);
-    for (setting, claim, expected) in [
+    for (text, claim, expected) in [
         ("w=2", loss, Verdict::Invalid),
         ("w=1", loss, Verdict::Valid),
         ("w=1,nemesis=kill", loss, Verdict::Invalid),
@@ -183,22 +183,22 @@ fn only_a_promise_that_the_setting_makes_can_be_violated() {
             "command": "", "flags": [], "violated": [claim], "anomalies-by-second": {}
         });
         fs::write(dir.path().join(Failure::FILE), failure.to_string()).expect("a file");
-        let variant = resolve(setting).expect("a setting").variants.pop().expect("a variant");
-        let run = variant.read(1, Some(Verdict::Invalid), dir.path()).expect("results");
-        assert_eq!(run.verdict(), expected, "{setting}: {claim}");
-        let needs_disks = expected == Verdict::Valid && !setting.starts_with("without");
-        assert_eq!(run.waived_for_disks.len(), usize::from(needs_disks), "{setting}: {claim}");
+        let config = resolve(text).expect("a configuration").configs.pop().expect("two of them");
+        let run = config.read(1, Some(Verdict::Invalid), dir.path()).expect("results");
+        assert_eq!(run.verdict(), expected, "{text}: {claim}");
+        let needs_disks = expected == Verdict::Valid && !text.starts_with("without");
+        assert_eq!(run.waived_for_disks.len(), usize::from(needs_disks), "{text}: {claim}");
     }
 }
 
 #[test]
-fn all_settings_get_the_same_faults() {
+fn all_configurations_get_the_same_faults() {
     for flags in ["", "-- --nemesis kill,partition,membership,wipe --nodes 5"] {
-        let comparison = resolve(flags).expect("settings");
-        assert_eq!(comparison.variants.len(), 10);
+        let comparison = resolve(flags).expect("valid flags");
+        assert_eq!(comparison.configs.len(), 10);
         for seed in 1..10 {
             let schedule = |spec: &CampaignSpec| spec.plan(seed).expect("a plan").schedule;
-            let default = schedule(&comparison.variants[0].spec);
+            let default = schedule(&comparison.configs[0].spec);
             assert!(default.quiet_at_ms.is_empty() && default.max_lost_disks() == 1);
             assert!(comparison.specs().all(|spec| schedule(spec) == default), "{flags}");
         }
@@ -206,24 +206,23 @@ fn all_settings_get_the_same_faults() {
 }
 
 #[test]
-fn settings_are_named_by_what_differs_from_the_default() {
-    let settings =
-        "W=1 w=2 n=5,r=1 without=read-repair,anti-entropy zones=3,zone-latency=1ms,2ms,3ms";
-    let comparison = resolve(&format!("{settings} -- --nodes 5")).expect("settings");
-    let names: Vec<_> = comparison.variants.iter().map(|variant| variant.name.as_str()).collect();
+fn configurations_are_named_by_what_differs_from_the_default() {
+    let texts = "W=1 w=2 n=5,r=1 without=read-repair,anti-entropy zones=3,zone-latency=1ms,2ms,3ms";
+    let comparison = resolve(&format!("{texts} -- --nodes 5")).expect("valid flags");
+    let names: Vec<_> = comparison.configs.iter().map(|config| config.name.as_str()).collect();
     let last = "zones=3 zone-latency=1ms,2ms,3ms";
     assert_eq!(names, ["(3,2,2)", "(3,2,1)", "(5,1,3)", "no read-repair,anti-entropy", last]);
     assert_eq!(
-        comparison.variants[1].spec.command(2),
+        comparison.configs[1].spec.command(2),
         "cartwheel campaign --seed 2 --on simulator --nodes 5 --measure --w 1 --rate 40"
     );
 }
 
 #[test]
-fn bad_setting_is_refused_before_anything_runs() {
+fn bad_configuration_is_refused_before_anything_runs() {
     for (words, expected) in [
         ("3,1,1", "expected NAME=VALUE"),
-        ("w=4", "in the setting w=4: invalid value '4' for --w: expected 1 to 3"),
+        ("w=4", "in the configuration w=4: invalid value '4' for --w: expected 1 to 3"),
         ("n=9", "1 to 7, the number of nodes"),
         ("without=read-repairs", "did you mean 'read-repair'?"),
         ("w=1 -- --strict-fraction 0.5", "omit --strict-fraction"),

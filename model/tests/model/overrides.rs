@@ -15,7 +15,7 @@ fn check(words: &[&str], expected: Outcome) -> String {
 }
 
 #[test]
-fn subject_skips_and_names_the_presets_that_refuse_a_setting() {
+fn subject_skips_and_names_the_presets_that_refuse_an_override() {
     let said = check(&["ring", "--set=n=3", "--max-states=1"], Outcome::Incomplete);
     assert!(said.contains("\n  ring-join: ") && !said.contains("| ring-join "), "{said}");
     assert!(said.contains("| forward n=3 ") && said.contains(" more skipped), "), "{said}");
@@ -50,20 +50,20 @@ fn what_is_switched_off_is_a_note() {
         ("anti-entropy", "--without=anti-entropy", "owners compare trees"),
     ] {
         let said = check(&[preset, flag], Outcome::Holds);
-        let note = format!("note: with these settings, this never happened: {event}");
+        let note = format!("note: with these overrides, this never happened: {event}");
         assert!(said.contains(&note), "{said}");
     }
 }
 
 #[test]
 fn switching_off_excuses_nothing_that_the_command_asks_for() {
-    for (setting, missing) in [
+    for (line, missing) in [
         ("shows=a hint is delivered", "a hint is delivered"),
         ("repoll=1", "an event of the budget `repoll`"),
         ("client=get at n1 after c2.1", "the task c2.1"),
         ("require=every read sees acknowledged writes", "the premise of"),
     ] {
-        let said = check(&["hints", "--set=handoff=0", "--set", setting], Outcome::Violated);
+        let said = check(&["hints", "--set=handoff=0", "--set", line], Outcome::Violated);
         assert!(said.contains(&format!("vacuous; this never happened: {missing}")), "{said}");
     }
 }
@@ -108,7 +108,7 @@ fn single_preset_that_holds_prints_its_cluster_and_budgets() {
 fn single_faults_lose_a_disk_only_if_that_excuses_no_requirement() {
     let has = |name, fault| {
         let variants = single_faults(Preset::named(name).expect("a preset"));
-        variants.iter().any(|variant| variant.settings == [fault])
+        variants.iter().any(|variant| variant.overrides == [fault])
     };
     assert!(has("stale-read", "crash=1") && has("unread-value", "wipe=1"));
     assert!(!has("stale-read", "wipe=1") && !has("stale-read", "rollback=1"));
@@ -116,8 +116,8 @@ fn single_faults_lose_a_disk_only_if_that_excuses_no_requirement() {
 
 #[test]
 fn preset_without_mechanisms_round_trips_through_text() {
-    let settings = ["without=hinted-handoff", "without=vector-clocks"].map(String::from);
-    let preset = Preset::find("hints", &settings).expect("a preset");
+    let overrides = ["without=hinted-handoff", "without=vector-clocks"].map(String::from);
+    let preset = Preset::find("hints", &overrides).expect("a preset");
     let again = Preset::read("again", &preset.to_string(), &[]).expect("a preset");
     assert_eq!(again.world(), preset.world());
 }

@@ -19,7 +19,7 @@ const FAULT_FLAGS: [&str; 6] =
 
 impl CampaignSpec {
     /// Returns the campaign with the workload and the nemeses that these flags imply.
-    pub(super) fn with_setting_applied(mut self) -> Result<Self, BadArguments> {
+    pub(super) fn with_configuration_applied(mut self) -> Result<Self, BadArguments> {
         if self.lacks(Mechanism::VectorClocks) {
             if !self.workload.has_carts() {
                 let allowed = "other mechanisms, or a workload with carts";
@@ -35,7 +35,7 @@ impl CampaignSpec {
     }
 
     /// Checks that these flags fit the others.
-    pub(super) fn check_setting(&self) -> Result<(), BadArguments> {
+    pub(super) fn check_configuration(&self) -> Result<(), BadArguments> {
         let n = self.args.n;
         if self.typed.is_given("--n") && u16::from(n) > self.nodes {
             let allowed = format!("1 to {}, the number of nodes", self.nodes);
@@ -109,7 +109,8 @@ impl CampaignSpec {
         plan.schedule.max_lost_disks() >= copies.into()
     }
 
-    /// Returns the promises of the default setting that this one does not make under its faults.
+    /// Returns the promises of the default configuration that this one does not make under its
+    /// faults.
     pub(in crate::runner) fn waived_promises(&self, plan: &CampaignPlan) -> Vec<Promise> {
         let mut waived = Vec::new();
         // Guarantees: "otherwise all W copies may be in one zone"
