@@ -7,33 +7,35 @@ use crate::{
     suggest::suggest_or_list,
 };
 
-/// A shortcut that skips or merges states.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Reduction {
-    /// The handoff timer does not fire if that would change nothing.
-    IdleHandoff,
-    /// A member without hints counts them as soon as it adopts a view.
-    CountedHints,
-    /// A client forgets a context that none of its later tasks uses.
-    UnusedContexts,
-    /// An atomic register forgets the puts that no get can return any more.
-    ReplacedPuts,
-    /// A member's message is removed once its receiver could only ignore it.
-    IgnoredMessages,
-    /// Identical messages in flight are one.
-    MessageSet,
-    /// A disk syncs at once if no crash can follow.
-    EagerSync,
-    /// A sync with nothing to write completes at once.
-    EmptySync,
-    /// Merkle trees are complete in the initial state.
-    BuiltTrees,
-    /// A node finishes its startup scan of an intact disk just before it gets a barrier's request.
-    StartupScan,
-    /// A barrier does not read a status that would only keep it waiting.
-    WaitingPolls,
-    /// A sloppy read's wait for its owners ends only when that lets it reply.
-    EarlyOwnerWait,
+cartwheel_args::named_enum! {
+    /// A shortcut that skips or merges states.
+    #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+    pub enum Reduction {
+        /// The handoff timer does not fire if that would change nothing.
+        IdleHandoff = "idle-handoff",
+        /// A member without hints counts them as soon as it adopts a view.
+        CountedHints = "counted-hints",
+        /// A client forgets a context that none of its later tasks uses.
+        UnusedContexts = "unused-contexts",
+        /// An atomic register forgets the puts that no get can return any more.
+        ReplacedPuts = "replaced-puts",
+        /// A member's message is removed once its receiver could only ignore it.
+        IgnoredMessages = "ignored-messages",
+        /// Identical messages in flight are one.
+        MessageSet = "message-set",
+        /// A disk syncs at once if no crash can follow.
+        EagerSync = "eager-sync",
+        /// A sync with nothing to write completes at once.
+        EmptySync = "empty-sync",
+        /// Merkle trees are complete in the initial state.
+        BuiltTrees = "built-trees",
+        /// A node finishes its startup scan of an intact disk just before it gets a barrier's request.
+        StartupScan = "startup-scan",
+        /// A barrier does not read a status that would only keep it waiting.
+        WaitingPolls = "waiting-polls",
+        /// A sloppy read's wait for its owners ends only when that lets it reply.
+        EarlyOwnerWait = "early-owner-wait",
+    }
 }
 
 /// The reductions that a model applies: all by default.
@@ -68,24 +70,6 @@ impl Reduction {
             Plan::Decrees(_) => {
                 matches!(self, Self::IgnoredMessages | Self::MessageSet | Self::EagerSync)
             }
-        }
-    }
-
-    /// Its name in presets and on the command line.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::IdleHandoff => "idle-handoff",
-            Self::CountedHints => "counted-hints",
-            Self::UnusedContexts => "unused-contexts",
-            Self::ReplacedPuts => "replaced-puts",
-            Self::IgnoredMessages => "ignored-messages",
-            Self::MessageSet => "message-set",
-            Self::EagerSync => "eager-sync",
-            Self::EmptySync => "empty-sync",
-            Self::BuiltTrees => "built-trees",
-            Self::StartupScan => "startup-scan",
-            Self::WaitingPolls => "waiting-polls",
-            Self::EarlyOwnerWait => "early-owner-wait",
         }
     }
 }

@@ -4,6 +4,8 @@
 //! suggestion. The node, the campaigns and the command all parse user input, and have no
 //! other crate in common. The programs that reply to it also share [`counted`] and [`wrap`].
 
+mod named_enum;
+
 use std::{fmt::Display, time::Duration};
 
 const DURATION_UNITS: [(&str, u128); 5] =

@@ -127,20 +127,6 @@ impl DecreePlan {
         }
     }
 
-    /// Adds a change that is staged at this member.
-    #[must_use]
-    pub fn change(mut self, at: u8) -> Self {
-        self.changes.push(at);
-        self
-    }
-
-    /// Sets the budget for a kind of event.
-    #[must_use]
-    pub fn may(mut self, kind: Budget, count: u8) -> Self {
-        self.budgets = self.budgets.with(kind, count);
-        self
-    }
-
     /// Returns the number of nodes: the members, and one that joins.
     pub(crate) fn nodes(&self) -> u8 {
         self.members + u8::from(self.in_progress == Some(Resize::Join))

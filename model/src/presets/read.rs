@@ -231,7 +231,7 @@ impl Preset {
             })?),
             "drawn" => self.is_drawn = line.flag()?,
             "expect" => self.expects = Some(line.property(&Property::WITH_MONITORS)?),
-            "shows" => self.shows.push(Witness::named(value).ok_or_else(|| {
+            "shows" => self.shows.push(Witness::of_preset(value).ok_or_else(|| {
                 let names = Witness::ALL.map(Witness::name);
                 format!("unknown event `{value}`; {}", suggest_or_list(value, &names))
             })?),

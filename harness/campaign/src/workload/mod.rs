@@ -38,26 +38,28 @@ pub const LWW_BUCKET: &str = "lww";
 /// The bucket of the `cas-register` workload: atomic registers.
 pub const ATOMIC_BUCKET: &str = "atomic";
 
-/// The kind of data and operations that clients use.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Workload {
-    /// Carts stored in the built-in cart type, which adds and cancels by `add_id`.
-    Cart,
-    /// Carts stored in registers, with siblings merged by the client (the paper's §4.4). No
-    /// addition is lost, but removed items may reappear.
-    PaperCart,
-    /// Carts stored in last-write-wins registers. This loses additions, and so is a negative
-    /// control for the checker.
-    LwwCart,
-    /// Reads, writes and compare-and-set on atomic registers.
-    CasRegister,
-    /// The same operations as plain sloppy gets and puts: the control, which is not linearizable.
-    CasSloppy,
-    /// A grow-only set: carts without removals.
-    Set,
-    /// A read/write register: `cas-register` without compare-and-set.
-    Register,
+cartwheel_args::named_enum! {
+    /// The kind of data and operations that clients use.
+    #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Workload {
+        /// Carts stored in the built-in cart type, which adds and cancels by `add_id`.
+        Cart = "cart",
+        /// Carts stored in registers, with siblings merged by the client (the paper's §4.4). No
+        /// addition is lost, but removed items may reappear.
+        PaperCart = "paper-cart",
+        /// Carts stored in last-write-wins registers. This loses additions, and so is a negative
+        /// control for the checker.
+        LwwCart = "lww-cart",
+        /// Reads, writes and compare-and-set on atomic registers.
+        CasRegister = "cas-register",
+        /// The same operations as plain sloppy gets and puts: the control, which is not linearizable.
+        CasSloppy = "cas-sloppy",
+        /// A grow-only set: carts without removals.
+        Set = "set",
+        /// A read/write register: `cas-register` without compare-and-set.
+        Register = "register",
+    }
 }
 
 /// The options of a client's requests.
@@ -124,30 +126,6 @@ impl Stored {
 }
 
 impl Workload {
-    /// The workloads that `--workload` names.
-    pub const ALL: [Self; 7] = [
-        Self::Cart,
-        Self::PaperCart,
-        Self::LwwCart,
-        Self::CasRegister,
-        Self::CasSloppy,
-        Self::Set,
-        Self::Register,
-    ];
-
-    /// The name in flags and results.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Cart => "cart",
-            Self::PaperCart => "paper-cart",
-            Self::LwwCart => "lww-cart",
-            Self::CasRegister => "cas-register",
-            Self::CasSloppy => "cas-sloppy",
-            Self::Set => "set",
-            Self::Register => "register",
-        }
-    }
-
     /// Whether the workload operates on carts.
     pub fn has_carts(self) -> bool {
         !self.is_cas()
@@ -289,23 +267,12 @@ fn unexpected(message: &str) -> CallError {
     CallError::new(false, message)
 }
 
-impl fmt::Display for Workload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
 impl FromStr for Workload {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        Self::ALL.into_iter().find(|workload| workload.name() == name).ok_or_else(|| {
-            cartwheel_args::unknown_name(
-                "workload",
-                name,
-                &Self::ALL.map(|workload| workload.name()),
-            )
-        })
+        let unknown = || cartwheel_args::unknown_name("workload", name, &Self::ALL.map(Self::name));
+        Self::named(name).ok_or_else(unknown)
     }
 }
 
