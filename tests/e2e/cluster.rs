@@ -8,6 +8,7 @@ use std::{
 use cartwheel_campaign::{
     cluster_api::{Action, Call, CallError, CallResponse, Cluster},
     fault::{Kill, NodeNumber},
+    workload::CallOptions,
 };
 use cartwheel_checker::cart::Item;
 use cartwheel_client::Client;
@@ -109,6 +110,11 @@ impl TestCluster {
         self.dir.path().join("data").join(NodeNumber(node).to_string())
     }
 
+    /// A path beside the stores that is free for the test's own use.
+    pub(crate) fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
     /// The log of a node.
     pub(crate) fn log(&self, node: usize) -> PathBuf {
         self.dir.path().join("nodes").join(format!("{}.log", NodeNumber(node)))
@@ -168,20 +174,8 @@ impl TestCluster {
         action: Action,
         quorum: Option<u8>,
     ) -> Result<CallResponse, CallError> {
-        let call = Call {
-            zone: None,
-            node: node.map(NodeNumber),
-            only: false,
-            is_http: false,
-            bucket: "carts".to_owned(),
-            key: cart.to_owned(),
-            action,
-            token: None,
-            strict: false,
-            quorum,
-            timeout: TIMEOUT,
-        };
-        self.nodes.call(call).await
+        let call = CallOptions::new(TIMEOUT).call("carts", cart, action);
+        self.nodes.call(Call { node: node.map(NodeNumber), quorum, ..call }).await
     }
 }
 

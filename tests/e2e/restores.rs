@@ -27,8 +27,9 @@ fn assert_refused(cluster: &TestCluster, command: &str, expected: &str) -> Strin
     said
 }
 
-fn back_up(cluster: &TestCluster, dir: &Path, name: &str) -> String {
-    let path = dir.join(name).display().to_string();
+/// Makes a backup, which lasts as long as the cluster's directory, and returns its path.
+fn back_up(cluster: &TestCluster, name: &str) -> String {
+    let path = cluster.path(name);
     cluster.run(&format!("backup --to {path}"));
     path
 }
@@ -46,15 +47,14 @@ async fn interrupt_restore(client: &Client, backup: &str, mode: Mode) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: backs up and restores live clusters"]
 async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() {
-    let dir = tempfile::tempdir().expect("a directory");
     let old = TestCluster::start(3).await;
     old.run("cart add ann milk");
     old.run("put colour red");
-    let monday = back_up(&old, dir.path(), "monday");
+    let monday = back_up(&old, "monday");
     old.run("cart remove ann milk");
     old.run("cart add bo tea");
-    let tuesday = back_up(&old, dir.path(), "tuesday");
-    let corrupt = back_up(&old, dir.path(), "corrupt");
+    let tuesday = back_up(&old, "tuesday");
+    let corrupt = back_up(&old, "corrupt");
     old.nodes.stop().await;
     let part = BackupDir::open(Path::new(&corrupt)).expect("a backup").manifest().parts[0].clone();
     let part = Path::new(&corrupt).join(part.file);
@@ -92,11 +92,10 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
-    let dir = tempfile::tempdir().expect("a directory");
     let old = TestCluster::start(3).await;
     old.run("cart add ann milk");
     old.run("put colour red");
-    let monday = back_up(&old, dir.path(), "monday");
+    let monday = back_up(&old, "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
@@ -124,12 +123,11 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: backs up and restores live clusters"]
 async fn a_merge_that_stops_while_it_opens_its_buckets_is_finished_by_a_repeat_or_an_abort() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let client = cluster.client().await;
     cluster.run("cart add ann milk --strict");
     cluster.run("put colour red --strict");
-    let monday = back_up(&cluster, dir.path(), "monday");
+    let monday = back_up(&cluster, "monday");
     let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
     let buckets = ["carts", "default"].map(|name| (name.to_owned(), name.to_owned())).into();
 
@@ -153,12 +151,11 @@ async fn a_merge_that_stops_while_it_opens_its_buckets_is_finished_by_a_repeat_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_gives_up_does_not_open_what_another_has_written() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let client = cluster.client().await;
     cluster.run("cart add ann milk --strict");
     cluster.run("put colour red --strict");
-    let monday = back_up(&cluster, dir.path(), "monday");
+    let monday = back_up(&cluster, "monday");
     let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
     cluster.run("bucket create colours");
     cluster.run("wait");
@@ -183,13 +180,12 @@ async fn a_restore_that_gives_up_does_not_open_what_another_has_written() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: backs up and restores live clusters"]
 async fn a_refused_restore_leaves_its_new_buckets_closed_for_a_merge() {
-    let dir = tempfile::tempdir().expect("a directory");
     let old = TestCluster::start(3).await;
     old.run("bucket create payments --atomic");
     old.run("wait");
     old.run("put 17 paid --bucket payments --if-absent");
     old.run("cart add ann milk --strict");
-    let monday = back_up(&old, dir.path(), "monday");
+    let monday = back_up(&old, "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
@@ -212,12 +208,11 @@ async fn a_refused_restore_leaves_its_new_buckets_closed_for_a_merge() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: backs up and restores live clusters"]
 async fn a_merge_after_an_abort_restores_every_addition_once() {
-    let dir = tempfile::tempdir().expect("a directory");
     let old = TestCluster::start(3).await;
     old.run("cart add ann milk --strict");
-    let monday = back_up(&old, dir.path(), "monday");
+    let monday = back_up(&old, "monday");
     old.run("cart remove ann milk --strict");
-    let tuesday = back_up(&old, dir.path(), "tuesday");
+    let tuesday = back_up(&old, "tuesday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
@@ -241,12 +236,11 @@ async fn a_merge_after_an_abort_restores_every_addition_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
-    let dir = tempfile::tempdir().expect("a directory");
     let options = |bucket: &str| Options::bucket(bucket).with_timeout(MAX_WAIT);
     let old = TestCluster::start(3).await;
     let locks = old.client().await.atomic(options("orders"));
     locks.compare_and_swap(b"lock", None, Some(b"ann")).await.expect("it is free");
-    let monday = back_up(&old, dir.path(), "monday");
+    let monday = back_up(&old, "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
@@ -268,7 +262,6 @@ async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: takes dozens of layout changes"]
 async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
-    let dir = tempfile::tempdir().expect("a directory");
     let names: Vec<String> = (0..130).map(|number| format!("b{number:03}")).collect();
     let create = |(number, name): (usize, &String)| {
         // Atomic buckets are opened first, and would refuse a second restore.
@@ -285,7 +278,7 @@ async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
     old.run("put 17 paid --bucket b000 --if-absent");
     old.run("put 17 paid --bucket b039 --if-absent");
     old.run("cart add ann milk --bucket b129 --strict");
-    let monday = back_up(&old, dir.path(), "monday");
+    let monday = back_up(&old, "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
@@ -323,7 +316,6 @@ async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let create = "bucket create latest --conflict last-write-wins";
     let of_carts = format!("{create} --kind cart --node {}", cluster.nodes.addresses()[0]);
@@ -334,7 +326,7 @@ async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
     cluster.run("put colour red --bucket latest");
     cluster.run("cart add ann milk --strict");
     cluster.run("cart add ann tea --strict");
-    let monday = back_up(&cluster, dir.path(), "monday");
+    let monday = back_up(&cluster, "monday");
     let before = cluster.run("cart show ann --strict");
 
     assert_refused(&cluster, &format!("restore {monday} --merge"), "last-write-wins bucket");
@@ -345,7 +337,6 @@ async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: backs up and restores live clusters"]
 async fn a_restore_lets_no_key_expire_and_prints_the_settings_that_differ() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let change = |arguments: &str| {
         cluster.run(&format!("bucket set {arguments}"));
@@ -353,7 +344,7 @@ async fn a_restore_lets_no_key_expire_and_prints_the_settings_that_differ() {
     };
     cluster.run("cart add ann milk --strict");
     change("carts --expire-after 90d --remove-idle-keys");
-    let monday = back_up(&cluster, dir.path(), "monday");
+    let monday = back_up(&cluster, "monday");
     let sets_period =
         |name| format!("at once):\n  cartwheel bucket set {name} --expire-after 90d --remove-idle");
 
@@ -375,12 +366,11 @@ async fn a_restore_lets_no_key_expire_and_prints_the_settings_that_differ() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: waits for a dead node until the timeout"]
 async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(2).await;
     cluster.run("cart add ann milk");
-    let backup = back_up(&cluster, dir.path(), "monday");
+    let backup = back_up(&cluster, "monday");
     cluster.kill(1).await;
-    for cluster in [cluster, TestCluster::start(1).await] {
+    for cluster in [&cluster, &TestCluster::start(1).await] {
         let node = cluster.nodes.addresses()[0];
         let command = format!("restore {backup} --bucket carts --as copy --node {node}");
         let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
@@ -394,11 +384,10 @@ async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: backs up and restores live clusters"]
 async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let client = cluster.client().await;
     cluster.run("cart add ann milk");
-    let backup = back_up(&cluster, dir.path(), "before");
+    let backup = back_up(&cluster, "before");
     let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
     let write_as = async |bucket: &str| {
         let names = [("carts".to_owned(), bucket.to_owned())].into();
@@ -445,7 +434,7 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     }
 
     // The recorded outcomes are not backed up, so they cannot affect a later restore.
-    let later = back_up(&cluster, dir.path(), "after");
+    let later = back_up(&cluster, "after");
     assert_refused(&cluster, &format!("restore {later} --bucket system"), "has no bucket system");
     assert_refused(&cluster, &format!("restore {later} --bucket kept --as system"), "is reserved");
     assert_refused(&cluster, &format!("backup --to {later}2 --bucket system"), "expected one of");
@@ -455,11 +444,10 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_notices_layout_changes_that_overlap_it() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let (client, observer) = (cluster.client().await, cluster.client().await);
     cluster.run("cart add ann milk");
-    let backup = back_up(&cluster, dir.path(), "monday");
+    let backup = back_up(&cluster, "monday");
     let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
     let close = async |bucket: &str| {
         let names = [("carts".to_owned(), bucket.to_owned())].into();
@@ -508,11 +496,10 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn additions_below_the_reap_floor_are_restored_into_the_live_cluster() {
-    let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let client = cluster.client().await;
     cluster.run("cart add ann milk --strict");
-    let backup = back_up(&cluster, dir.path(), "monday");
+    let backup = back_up(&cluster, "monday");
 
     // Reaping a newer cancellation raises the floor above every add_id in the backup.
     let cart = client.cart_with("cy", Options::bucket("carts").strict());
@@ -532,11 +519,10 @@ async fn additions_below_the_reap_floor_are_restored_into_the_live_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_during_an_unfinished_restore_do_not_report_success() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let path = |name: &str| dir.path().join(name).display().to_string();
     let old = TestCluster::start(3).await;
+    let path = |name: &str| old.path(name);
     old.run("put colour red");
-    let monday = back_up(&old, dir.path(), "monday");
+    let monday = back_up(&old, "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;

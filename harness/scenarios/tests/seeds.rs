@@ -85,6 +85,12 @@ fn some_seed_has_each_setting_of_a_default_node() {
 mod with_mutants {
     use super::*;
 
+    /// Returns the kind of a mutant's first failure in the chosen scenarios of the first seeds.
+    fn first_failure(mutant: Mutant, seeds: u64, is_chosen: fn(&Scenario) -> bool) -> Option<Kind> {
+        let mut scenarios = (0..seeds).map(Scenario::draw).filter(is_chosen);
+        scenarios.find_map(|of| play(&of, Some(mutant)).failure).map(|failure| failure.kind)
+    }
+
     /// Each of these mutants needs a shared change, a split or a full window, so this also shows
     /// that generated scenarios have them.
     #[test]
@@ -103,9 +109,7 @@ mod with_mutants {
     #[test]
     #[cfg_attr(not(feature = "mutants"), ignore = "needs the feature `mutants`")]
     fn seeds_catch_a_hint_that_is_settled_without_a_receipt() {
-        let mutant = Some(Mutant::DeleteHintUnconditionally);
-        let failure = (0..100).map(Scenario::draw).find_map(|of| play(&of, mutant).failure);
-        let kind = failure.map(|failure| failure.kind);
+        let kind = first_failure(Mutant::DeleteHintUnconditionally, 100, |_| true);
         assert_eq!(kind, Some(Kind::Violation(Property::HintsAwaitReceipts)));
     }
 
@@ -113,21 +117,16 @@ mod with_mutants {
     #[test]
     #[cfg_attr(not(feature = "mutants"), ignore = "needs the feature `mutants`")]
     fn seeds_catch_anti_entropy_that_never_compares_busy_trees() {
-        let mutant = Some(Mutant::BusyTreesNeverCompared);
         let defers = |of: &Scenario| of.cluster.anti_entropy_busy_ms.is_some();
-        let failure =
-            (0..20).map(Scenario::draw).filter(defers).find_map(|of| play(&of, mutant).failure);
-        let kind = failure.map(|failure| failure.kind);
+        let kind = first_failure(Mutant::BusyTreesNeverCompared, 20, defers);
         assert_eq!(kind, Some(Kind::Violation(Property::BusyTreesAreRepaired)));
     }
 
     #[test]
     #[cfg_attr(not(feature = "mutants"), ignore = "needs the feature `mutants`")]
     fn seeds_catch_a_vanished_successor_that_evicts_a_member() {
-        let mutant = Some(Mutant::VanishedSuccessorEvicts);
         let is_targeted = |of: &Scenario| of.schedule.faults.len() == 3 && of.schedule.nodes == 4;
-        let mut scenarios = (0..1_000).map(Scenario::draw).filter(is_targeted);
-        let kind = scenarios.find_map(|of| play(&of, mutant).failure).map(|failure| failure.kind);
+        let kind = first_failure(Mutant::VanishedSuccessorEvicts, 1_000, is_targeted);
         assert_eq!(kind, Some(Kind::Violation(Property::VanishedSuccessorsEvictNobody)));
     }
 
@@ -138,11 +137,7 @@ mod with_mutants {
         for mutant in Mutant::ALL.iter().filter(|mutant| mutant.rule() == "O3") {
             let has_three_out =
                 |of: &Scenario| of.schedule.faults.len() == 3 && of.clients.carts == 8;
-            let scenarios = (0..1_000).map(Scenario::draw).filter(has_three_out);
-            let kind = scenarios
-                .filter_map(|of| play(&of, Some(*mutant)).failure)
-                .map(|of| of.kind)
-                .next();
+            let kind = first_failure(*mutant, 1_000, has_three_out);
             assert_eq!(kind, Some(Kind::Refused), "{mutant}");
         }
     }
@@ -154,14 +149,8 @@ mod with_mutants {
     #[cfg_attr(not(feature = "mutants"), ignore = "needs the feature `mutants`")]
     fn seeds_with_settings_catch_mutants_of_lines() {
         for mutant in [Mutant::SettingsAddUp, Mutant::SettingHidesAdditions] {
-            let scenarios =
-                (0..100).map(Scenario::draw).filter(|of| of.clients.workload == Workload::Cart);
-            let mut failures = scenarios.filter_map(|of| play(&of, Some(mutant)).failure);
-            assert_eq!(
-                failures.next().map(|failure| failure.kind),
-                Some(Kind::Misreported),
-                "{mutant}"
-            );
+            let kind = first_failure(mutant, 100, |of| of.clients.workload == Workload::Cart);
+            assert_eq!(kind, Some(Kind::Misreported), "{mutant}");
         }
     }
 
@@ -174,11 +163,7 @@ mod with_mutants {
         let is_reachable =
             |mutant: &&Mutant| mutant.rule() == "Q4" && **mutant != Mutant::WaitingReadTimesOut;
         for mutant in Mutant::ALL.iter().filter(is_reachable) {
-            let scenarios = (0..100).map(Scenario::draw);
-            let kind = scenarios
-                .filter_map(|of| play(&of, Some(*mutant)).failure)
-                .map(|of| of.kind)
-                .next();
+            let kind = first_failure(*mutant, 100, |_| true);
             assert_eq!(kind, Some(Kind::Violation(Property::ReadsWaitOrDegrade)), "{mutant}");
         }
     }

@@ -16,7 +16,7 @@ use anyhow::{Context, ensure};
 use cartwheel_campaign::{
     cluster_api::Cluster,
     fault::{Fault, NEMESES, Need, Nemesis, PlatformKind},
-    schedule::{MIN_MEMBERS, Schedule, ScheduleParams},
+    schedule::{Schedule, ScheduleParams},
 };
 use cartwheel_traffic::load::{self, Api, Measured, Operation, Outcome};
 use futures::future::{Either, join, select};
@@ -98,15 +98,11 @@ pub(super) fn draw(args: &BenchArgs, nemesis: &'static Nemesis) -> anyhow::Resul
     ensure!(args.nodes > 1 || !nemesis.needs(Need::Links), too_few());
     let pace = ScheduleParams {
         nodes: args.nodes.into(),
-        zones: 1,
         // A long schedule would always open with the same shape of partition.
         time_limit_ms: 30_000,
         nemeses: vec![nemesis],
         fault_every_ms: 1_000,
-        fault_for_ms: None,
-        may_lose: 1,
-        has_quiet_points: true,
-        min_members: MIN_MEMBERS,
+        ..ScheduleParams::default()
     };
     let first = Schedule::generate(args.seed, &pace).faults.into_iter().next();
     let fault = first.with_context(too_few)?.fault;

@@ -200,16 +200,6 @@ impl Campaign<'_> {
 
     /// Returns the options of a sloppy request to one node, without failover.
     pub(super) fn only_at(&self, node: NodeNumber) -> CallOptions {
-        let timeout = self.plan.timeout;
-        CallOptions {
-            zone: None,
-            node: Some(node),
-            only: true,
-            is_http: false,
-            strict: false,
-            r: None,
-            w: None,
-            timeout,
-        }
+        CallOptions { node: Some(node), only: true, ..CallOptions::new(self.plan.timeout) }
     }
 }

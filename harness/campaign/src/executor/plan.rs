@@ -95,6 +95,42 @@ pub struct CampaignPlan {
 }
 
 impl CampaignPlan {
+    /// Returns a plan for tests, in which four clients use three carts.
+    pub fn small(schedule: Schedule) -> Self {
+        Self {
+            seed: 1,
+            workload: Workload::Cart,
+            concurrency: 4,
+            rate: 100.0,
+            sla: None,
+            time_limit: Duration::from_millis(schedule.time_limit_ms),
+            mix: Mix::default(),
+            has_strict_clients: true,
+            drops_tokens: false,
+            roams: false,
+            pinned_clients: 1,
+            http_clients: 0,
+            carts: 3,
+            cart_size: 20,
+            burst_every: None,
+            operations: None,
+            n: 3,
+            r: None,
+            w: None,
+            spread: Spread::Node,
+            zone_latency: ZoneLatency::default(),
+            timeout: Duration::from_secs(1),
+            quiet_within: Duration::from_secs(60),
+            repair_interval: None,
+            is_measured: false,
+            nemeses: schedule.nemeses(),
+            // Low, because the test machine may be busy.
+            min_additions: 5,
+            awaited_additions: 0,
+            schedule,
+        }
+    }
+
     /// Returns the time in the schedule from which an audit delays commits. There is none in a
     /// campaign without faults, or if the delay could make a sound store fail writes.
     pub fn slow_commits_from_ms(&self) -> Option<u64> {

@@ -9,7 +9,7 @@ use crate::{
         Connections, Corrupt, Corruption, Fault, Join, Kill, Link, NEMESES, Nemesis, NodeNumber,
         Partition, Reap, Shape, Slow, ZoneDestroy, ZoneNumber,
     },
-    schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleParams},
+    schedule::{Planned, Schedule, ScheduleParams},
 };
 
 /// Serializes a fault to JSON, and asserts that it round-trips.
@@ -81,15 +81,8 @@ fn nemesis_names_are_unique_and_parse() {
 #[test]
 fn a_downgrade_follows_when_the_upgrade_has_had_time_for_all_nodes() {
     let params = ScheduleParams {
-        nodes: 5,
-        zones: 1,
-        time_limit_ms: 60_000,
         nemeses: vec![Nemesis::KILL, Nemesis::UPGRADE],
-        fault_every_ms: 3_000,
-        fault_for_ms: None,
-        may_lose: 1,
-        has_quiet_points: true,
-        min_members: MIN_MEMBERS,
+        ..ScheduleParams::default()
     };
     for seed in 0..20 {
         let faults = Schedule::generate(seed, &params).faults;
@@ -114,10 +107,7 @@ fn the_checker_knows_the_events_of_every_nemesis() {
             time_limit_ms,
             nemeses,
             fault_every_ms,
-            fault_for_ms: None,
-            may_lose: 1,
-            has_quiet_points: true,
-            min_members: MIN_MEMBERS,
+            ..ScheduleParams::default()
         };
         let schedules = (0..20).map(|seed| Schedule::generate(seed, &params));
         let faults: Vec<_> = schedules.flat_map(|schedule| schedule.faults).collect();

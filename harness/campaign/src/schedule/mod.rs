@@ -56,6 +56,23 @@ pub struct ScheduleParams {
     pub min_members: usize,
 }
 
+impl Default for ScheduleParams {
+    /// Returns the parameters of a default campaign.
+    fn default() -> Self {
+        Self {
+            nodes: 5,
+            zones: 1,
+            time_limit_ms: 60_000,
+            nemeses: Nemesis::DEFAULT.to_vec(),
+            fault_every_ms: 3_000,
+            fault_for_ms: None,
+            may_lose: 1,
+            has_quiet_points: true,
+            min_members: MIN_MEMBERS,
+        }
+    }
+}
+
 /// A list of faults, ordered by start time.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -215,6 +232,12 @@ pub enum ScheduleError {
 }
 
 impl Schedule {
+    /// Returns a schedule of these faults in one zone, without quiet points. Its seed is 1.
+    pub fn of(nodes: usize, time_limit_ms: u64, faults: Vec<Planned>) -> Self {
+        let quiet_at_ms = Vec::new();
+        Self { version: Version, seed: 1, nodes, zones: 1, time_limit_ms, faults, quiet_at_ms }
+    }
+
     /// Checks that the schedule fits a cluster, its time limit and its budget of lost disks.
     ///
     /// # Errors

@@ -10,8 +10,8 @@ use crate::{
         ZoneDestroy, ZoneKill, ZoneNumber,
     },
     schedule::{
-        Act, MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, Version,
-        generate::Profile, max_nodes_down,
+        Act, MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, generate::Profile,
+        max_nodes_down,
     },
 };
 
@@ -20,29 +20,15 @@ fn nemeses(names: &str) -> Vec<&'static Nemesis> {
     names.split(',').map(|name| name.parse().expect("a nemesis")).collect()
 }
 
-fn default_params() -> ScheduleParams {
-    ScheduleParams {
-        nodes: 5,
-        zones: 1,
-        time_limit_ms: 60_000,
-        nemeses: Nemesis::DEFAULT.to_vec(),
-        fault_every_ms: 3_000,
-        fault_for_ms: None,
-        may_lose: 1,
-        has_quiet_points: true,
-        min_members: MIN_MEMBERS,
-    }
-}
-
 /// Returns parameters for two minutes of faults, including membership changes and wipes.
 fn long_params(nodes: usize) -> ScheduleParams {
     let nemeses = nemeses("kill,pause,partition,membership,wipe");
-    ScheduleParams { nodes, nemeses, time_limit_ms: 120_000, ..default_params() }
+    ScheduleParams { nodes, nemeses, time_limit_ms: 120_000, ..ScheduleParams::default() }
 }
 
 #[test]
 fn the_default_schedule_of_a_seed_is_stable() {
-    let schedule = Schedule::generate(7, &default_params());
+    let schedule = Schedule::generate(7, &ScheduleParams::default());
     let first: Vec<_> = schedule
         .faults
         .iter()
@@ -81,7 +67,7 @@ fn schedules_with_all_nemeses_are_stable() {
 #[test]
 fn a_default_minute_has_more_than_five_kills_three_partitions_three_pauses() {
     for seed in 0..2_000 {
-        let counts = Schedule::generate(seed, &default_params()).counts();
+        let counts = Schedule::generate(seed, &ScheduleParams::default()).counts();
         assert!(counts["kill"] > 5, "seed {seed}: {counts:?}");
         assert!(counts["partition"] > 3, "seed {seed}: {counts:?}");
         assert!(counts["pause"] > 3, "seed {seed}: {counts:?}");
@@ -91,7 +77,8 @@ fn a_default_minute_has_more_than_five_kills_three_partitions_three_pauses() {
 #[test]
 fn a_default_minute_opens_with_a_long_isolation_of_the_leader_and_ends_calm() {
     for seed in 0..200 {
-        let faults = Schedule::generate(seed, &default_params()).with_faults_at_leader().faults;
+        let faults =
+            Schedule::generate(seed, &ScheduleParams::default()).with_faults_at_leader().faults;
         let first = &faults[0];
         assert_matches!(&first.fault, Fault::Partition(p) if p.shape == Shape::Isolate);
         assert!(first.at_leader && first.for_ms > 15_000, "seed {seed}");
@@ -105,7 +92,7 @@ fn some_default_minutes_have_a_majority_down_or_a_second_long_fault() {
     let mut outages = 0;
     let mut long_faults = 0;
     for seed in 0..200 {
-        let schedule = Schedule::generate(seed, &default_params()).with_faults_at_leader();
+        let schedule = Schedule::generate(seed, &ScheduleParams::default()).with_faults_at_leader();
         let is_outage = |planned: &Planned| disturbed(&schedule, planned.at_ms).1 == 3;
         assert!(!schedule.faults.iter().any(|p| is_outage(p) && p.at_leader), "seed {seed}");
         outages += usize::from(schedule.faults.iter().any(is_outage));
@@ -117,7 +104,8 @@ fn some_default_minutes_have_a_majority_down_or_a_second_long_fault() {
 
 #[test]
 fn a_fixed_duration_is_never_cut_short() {
-    let params = ScheduleParams { nodes: 3, fault_for_ms: Some(20_000), ..default_params() };
+    let params =
+        ScheduleParams { nodes: 3, fault_for_ms: Some(20_000), ..ScheduleParams::default() };
     for seed in 0..200 {
         let schedule = Schedule::generate(seed, &params);
         assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}");
@@ -130,14 +118,14 @@ fn a_fixed_duration_is_never_cut_short() {
 fn a_membership_change_cannot_aim_at_the_leader() {
     let leave = Leave { node: NodeNumber(0) }.into();
     let mut schedule = schedule_of(&[(1, leave)], &[]).with_faults_at_leader();
-    schedule.check(&default_params()).expect("it is not aimed");
+    schedule.check(&ScheduleParams::default()).expect("it is not aimed");
     schedule.faults[0].at_leader = true;
     assert!(refusal(&schedule).contains("only kill, pause, partition and wipe"));
 }
 
 #[test]
 fn survives_being_saved_and_loaded() {
-    let schedule = Schedule::generate(1, &default_params());
+    let schedule = Schedule::generate(1, &ScheduleParams::default());
     let text = serde_json::to_string_pretty(&schedule).expect("json");
     assert_eq!(serde_json::from_str::<Schedule>(&text).expect("schedule"), schedule);
 }
@@ -201,7 +189,7 @@ fn full_disks_are_distinct_and_a_minority() {
         let params = ScheduleParams {
             nemeses: nemeses("disk-full,kill"),
             fault_every_ms: 700,
-            ..default_params()
+            ..ScheduleParams::default()
         };
         let schedule = Schedule::generate(seed, &params);
         let is_full = |planned: &&Planned| planned.fault.nemesis().name == "disk-full";
@@ -236,26 +224,18 @@ fn schedule_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> Schedule {
     let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 500, fault.clone());
     let faults = faults.iter().map(planned).collect();
     let quiet_at_ms = quiet_at_ms.to_vec();
-    Schedule {
-        version: Version,
-        seed: 1,
-        nodes: 5,
-        zones: 1,
-        time_limit_ms: 60_000,
-        faults,
-        quiet_at_ms,
-    }
+    Schedule { quiet_at_ms, ..Schedule::of(5, 60_000, faults) }
 }
 
 /// Returns the validation error of a schedule under the default parameters.
 fn refusal(schedule: &Schedule) -> String {
-    schedule.check(&default_params()).expect_err("it does not fit").to_string()
+    schedule.check(&ScheduleParams::default()).expect_err("it does not fit").to_string()
 }
 
 #[test]
 fn a_schedule_for_another_cluster_is_refused() {
     let kill = |node| Fault::from(Kill { node: NodeNumber(node) });
-    let without_losses = ScheduleParams { may_lose: 0, ..default_params() };
+    let without_losses = ScheduleParams { may_lose: 0, ..ScheduleParams::default() };
     schedule_of(&[(1, kill(4))], &[]).check(&without_losses).expect("it fits");
     assert_eq!(
         refusal(&schedule_of(&[(1, kill(5))], &[])),
@@ -266,7 +246,7 @@ fn a_schedule_for_another_cluster_is_refused() {
         "fault 1 ends at 60100 ms, after the time limit of 60000 ms"
     );
     for (nodes, zones, named) in [(4, 1, "4 in 1"), (6, 1, "6 in 1"), (5, 3, "5 in 3")] {
-        let params = ScheduleParams { nodes, zones, ..default_params() };
+        let params = ScheduleParams { nodes, zones, ..ScheduleParams::default() };
         let error = schedule_of(&[], &[]).check(&params).expect_err("another shape");
         assert_eq!(error.to_string(), format!("it is for 5 nodes in 1 zones, not for {named}"));
     }
@@ -284,8 +264,8 @@ fn a_second_lost_disk_needs_a_quiet_point() {
     let wipe = Wipe { node: NodeNumber(0), way: Rejoin::Replace }.into();
     let remove = Remove { node: NodeNumber(1), returns: true }.into();
     let faults = [(1_000, wipe), (2_000, remove)];
-    schedule_of(&faults, &[1_700]).check(&default_params()).expect("quiet in between");
-    let two_may_be_lost = ScheduleParams { may_lose: 2, ..default_params() };
+    schedule_of(&faults, &[1_700]).check(&ScheduleParams::default()).expect("quiet in between");
+    let two_may_be_lost = ScheduleParams { may_lose: 2, ..ScheduleParams::default() };
     schedule_of(&faults, &[]).check(&two_may_be_lost).expect("it fits");
     for quiet_at_ms in [&[][..], &[500], &[2_800]] {
         assert_eq!(
@@ -305,10 +285,10 @@ fn a_second_lost_disk_needs_a_quiet_point() {
 fn at_least_three_members_remain() {
     let leave = |node| (1_000 * node as u64, Leave { node: NodeNumber(node) }.into());
     let schedule = schedule_of(&[leave(0), leave(1)], &[]);
-    schedule.check(&default_params()).expect("three are left");
+    schedule.check(&ScheduleParams::default()).expect("three are left");
     let smaller = Schedule { nodes: 4, ..schedule };
     assert_matches!(
-        smaller.check(&ScheduleParams { nodes: 4, ..default_params() }),
+        smaller.check(&ScheduleParams { nodes: 4, ..ScheduleParams::default() }),
         Err(ScheduleError::TooFewMembers { number: 2, left: 2 })
     );
 }
@@ -345,7 +325,7 @@ proptest! {
     ) {
         let params = ScheduleParams {
             nodes, zones, time_limit_ms, nemeses, fault_every_ms, fault_for_ms, may_lose,
-            ..default_params()
+            ..ScheduleParams::default()
         };
         let schedule = Schedule::generate(seed, &params);
         prop_assert_eq!(&schedule, &Schedule::generate(seed, &params));
@@ -380,7 +360,7 @@ proptest! {
 
 #[test]
 fn different_seeds_give_different_schedules() {
-    let params = default_params();
+    let params = ScheduleParams::default();
     assert_ne!(Schedule::generate(1, &params).faults, Schedule::generate(2, &params).faults);
 }
 
@@ -391,8 +371,11 @@ fn every_nemesis_acts_however_short_the_time() {
     for (names, time_limit_ms) in [("kill", 3_000), ("kill,pause,partition", 8_000), (all, 60_000)]
     {
         for seed in 0..500 {
-            let params =
-                ScheduleParams { nemeses: nemeses(names), time_limit_ms, ..default_params() };
+            let params = ScheduleParams {
+                nemeses: nemeses(names),
+                time_limit_ms,
+                ..ScheduleParams::default()
+            };
             let schedule = Schedule::generate(seed, &params);
             assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}: {:?}", schedule.counts());
         }
@@ -403,8 +386,13 @@ fn every_nemesis_acts_however_short_the_time() {
 fn all_nemeses_fit_into_ninety_seconds() {
     // `wait` excludes the other faults of disks.
     let nemeses = NEMESES.iter().copied().filter(|nemesis| *nemesis != Nemesis::WAIT).collect();
-    let params =
-        ScheduleParams { nodes: 6, zones: 3, time_limit_ms: 90_000, nemeses, ..default_params() };
+    let params = ScheduleParams {
+        nodes: 6,
+        zones: 3,
+        time_limit_ms: 90_000,
+        nemeses,
+        ..ScheduleParams::default()
+    };
     for seed in 0..50 {
         let schedule = Schedule::generate(seed, &params);
         assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}: {:?}", schedule.counts());
@@ -414,7 +402,7 @@ fn all_nemeses_fit_into_ninety_seconds() {
 #[test]
 fn no_other_fault_blocks_the_barrier_of_a_wait() {
     let nemeses = nemeses("kill,pause,partition,wait");
-    let params = ScheduleParams { nemeses, ..default_params() };
+    let params = ScheduleParams { nemeses, ..ScheduleParams::default() };
     for seed in 0..200 {
         let schedule = Schedule::generate(seed, &params);
         assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}");
@@ -435,14 +423,17 @@ fn no_other_fault_blocks_the_barrier_of_a_wait() {
 
 #[test]
 fn one_second_is_too_short_for_a_fault() {
-    let params =
-        ScheduleParams { nemeses: nemeses("kill"), time_limit_ms: 1_000, ..default_params() };
+    let params = ScheduleParams {
+        nemeses: nemeses("kill"),
+        time_limit_ms: 1_000,
+        ..ScheduleParams::default()
+    };
     assert_eq!(Schedule::generate(1, &params).faults, []);
 }
 
 #[test]
 fn single_faults_never_overlap_and_partitions_isolate_one_node() {
-    let params = default_params();
+    let params = ScheduleParams::default();
     for seed in 0..20 {
         let schedule = Schedule::generate(seed, &params).with_single_faults();
         schedule.check(&params).expect("it fits");
@@ -462,13 +453,9 @@ fn power_hits_all_nodes_first_and_later_also_zones_and_single_nodes() {
     let params = ScheduleParams {
         nodes: 6,
         zones: 3,
-        time_limit_ms: 60_000,
         nemeses: vec![Nemesis::POWER],
-        fault_every_ms: 3_000,
-        fault_for_ms: None,
         may_lose: 0,
-        has_quiet_points: true,
-        min_members: MIN_MEMBERS,
+        ..ScheduleParams::default()
     };
     let mut sizes = BTreeSet::new();
     for seed in 0..20 {
@@ -483,7 +470,7 @@ fn power_hits_all_nodes_first_and_later_also_zones_and_single_nodes() {
 fn aimed_faults_keep_the_schedule_valid_and_only_add_to_it() {
     for seed in 0..100 {
         for nodes in [2, 3, 5] {
-            let params = ScheduleParams { nodes, may_lose: 0, ..default_params() };
+            let params = ScheduleParams { nodes, may_lose: 0, ..ScheduleParams::default() };
             let plain = Schedule::generate(seed, &params);
             let aimed = plain.clone().with_aimed_faults(&params);
             aimed.check(&params).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
@@ -545,7 +532,7 @@ fn most_wipes_hit_an_isolated_node() {
 
 #[test]
 fn snapshots_precede_the_end_of_a_fault_and_are_bounded() {
-    let mut schedule = Schedule::generate(1, &default_params());
+    let mut schedule = Schedule::generate(1, &ScheduleParams::default());
     schedule.faults = vec![Planned::new(1_000, 4_321, Kill { node: NodeNumber(0) }.into())];
     let mut acts = [schedule.acts(), schedule.snapshots()].concat();
     acts.sort_unstable();

@@ -12,7 +12,7 @@ pub(crate) mod cas;
 mod mix;
 mod versions;
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{str::FromStr, time::Duration};
 
 use cartwheel_checker::cart::{CartValue, Item, Shown};
 use cartwheel_protocol::bucket::{Bucket, BucketName, Conflict, Kind, Spread};
@@ -53,7 +53,8 @@ cartwheel_args::named_enum! {
         LwwCart = "lww-cart",
         /// Reads, writes and compare-and-set on atomic registers.
         CasRegister = "cas-register",
-        /// The same operations as plain sloppy gets and puts: the control, which is not linearizable.
+        /// The same operations as plain sloppy gets and puts: the control, which is not
+        /// linearizable.
         CasSloppy = "cas-sloppy",
         /// A grow-only set: carts without removals.
         Set = "set",
@@ -230,6 +231,20 @@ impl Workload {
 }
 
 impl CallOptions {
+    /// Returns the options of a sloppy call at any node, with the bucket's quorums.
+    pub const fn new(timeout: Duration) -> Self {
+        Self {
+            zone: None,
+            node: None,
+            only: false,
+            is_http: false,
+            strict: false,
+            r: None,
+            w: None,
+            timeout,
+        }
+    }
+
     /// Builds a call with these options.
     pub fn call(&self, bucket: &str, key: &str, action: Action) -> Call {
         let quorum = match &action {

@@ -13,16 +13,8 @@ use crate::{
     workload::{CallOptions, VersionCounts, Workload},
 };
 
-const OPTIONS: CallOptions = CallOptions {
-    zone: None,
-    node: None,
-    only: false,
-    is_http: false,
-    strict: false,
-    r: Some(1),
-    w: Some(2),
-    timeout: Duration::from_secs(1),
-};
+const OPTIONS: CallOptions =
+    CallOptions { r: Some(1), w: Some(2), ..CallOptions::new(Duration::from_secs(1)) };
 
 fn item(add_id: &str) -> Item {
     Item::new(add_id, "milk", 2)

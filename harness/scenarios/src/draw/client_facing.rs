@@ -8,7 +8,7 @@ use std::num::NonZeroU64;
 
 use cartwheel_campaign::{
     fault::Nemesis,
-    schedule::{MIN_MEMBERS, Schedule, ScheduleParams},
+    schedule::{Schedule, ScheduleParams},
     workload::Workload,
 };
 use cartwheel_environment::rng::Rng;
@@ -111,9 +111,7 @@ impl Scenario {
             nemeses,
             fault_every_ms,
             fault_for_ms,
-            may_lose: 1,
-            has_quiet_points: true,
-            min_members: MIN_MEMBERS,
+            ..ScheduleParams::default()
         };
         self.schedule = Schedule::generate(self.seed, &params);
         self.maybe_separate_zones(rng);

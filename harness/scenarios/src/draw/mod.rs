@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, num::NonZeroU64};
 use cartwheel_campaign::{
     executor::majority,
     fault::{NEMESES, Need, Nemesis, PlatformKind, Wait},
-    schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleParams},
+    schedule::{Planned, Schedule, ScheduleParams},
     workload::Workload,
 };
 use cartwheel_environment::{ZoneLatency, rng::Rng};
@@ -532,11 +532,9 @@ fn draw_schedule(
         time_limit_ms: rng.between(4, 16) * 1_000,
         nemeses,
         fault_every_ms: rng.between(200, max_interval_ms),
-        fault_for_ms: None,
         // A majority must survive to decide the replacement of the lost members.
         may_lose: (copies - 1).min(if zones > 1 { (zones - 1) / 2 } else { (nodes - 2) / 2 }),
-        has_quiet_points: true,
-        min_members: MIN_MEMBERS,
+        ..ScheduleParams::default()
     };
     Schedule::generate(seed, &params)
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 
 use cartwheel_campaign::{
     fault::{DiskFull, Fault, Kill, Leave, NEMESES, Need, NodeNumber, Pause, Rejoin, Remove, Wipe},
-    schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleParams},
+    schedule::{Planned, Schedule, ScheduleParams},
     workload::Workload,
 };
 use cartwheel_environment::rng::Rng;
@@ -256,10 +256,8 @@ impl Scenario {
             time_limit_ms: 6_000,
             nemeses: vec![nemesis],
             fault_every_ms: rng.between(500, 2_000),
-            fault_for_ms: None,
             may_lose: usize::from(nemesis.costs_disks),
-            has_quiet_points: true,
-            min_members: MIN_MEMBERS,
+            ..ScheduleParams::default()
         };
         self.schedule = Schedule::generate(self.seed, &params);
 
@@ -288,15 +286,13 @@ impl Scenario {
         let names = ["partition", if rng.chance(0.25) { "kill" } else { "partition" }];
         let params = ScheduleParams {
             nodes: 5,
-            zones: 1,
             time_limit_ms: 120_000,
             nemeses: NEMESES.iter().filter(|of| names.contains(&of.name)).copied().collect(),
             // A barrier needs the gaps between faults.
             fault_every_ms: rng.between(10_000, 30_000),
             fault_for_ms: Some(3_000),
             may_lose: 0,
-            has_quiet_points: true,
-            min_members: MIN_MEMBERS,
+            ..ScheduleParams::default()
         };
         self.schedule = Schedule::generate(self.seed, &params);
 
@@ -408,10 +404,8 @@ impl Scenario {
             time_limit_ms: rng.between(4, 12) * 1_000,
             nemeses: nemeses.copied().collect(),
             fault_every_ms: rng.between(500, 2_000),
-            fault_for_ms: None,
             may_lose: 0,
-            has_quiet_points: true,
-            min_members: MIN_MEMBERS,
+            ..ScheduleParams::default()
         };
         self.schedule = Schedule::generate(self.seed, &params);
     }

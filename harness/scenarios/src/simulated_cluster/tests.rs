@@ -4,6 +4,8 @@ use cartwheel_campaign::cluster_api::Action;
 use cartwheel_environment::ZoneLatency;
 use cartwheel_simulator::Settings;
 
+use cartwheel_campaign::workload::CallOptions;
+
 use super::*;
 
 fn cluster(seed: u64) -> SimulatedCluster {
@@ -11,19 +13,7 @@ fn cluster(seed: u64) -> SimulatedCluster {
 }
 
 fn read(key: &str) -> Call {
-    Call {
-        zone: None,
-        node: None,
-        only: false,
-        is_http: false,
-        bucket: "carts".to_owned(),
-        key: key.to_owned(),
-        action: Action::Read,
-        token: None,
-        strict: false,
-        quorum: None,
-        timeout: Duration::from_secs(1),
-    }
+    CallOptions::new(Duration::from_secs(1)).call("carts", key, Action::Read)
 }
 
 #[test]

@@ -7,12 +7,10 @@ use cartwheel_campaign::{
     executor::{CampaignPlan, Ending, Judged, Judgement, Results, Setup, Stop},
     fault::{Fault, Kill, NodeNumber, Pause, Wait},
     history::Recorder,
-    schedule::{Planned, Schedule, Version},
-    workload::{Mix, Workload},
+    schedule::{Planned, Schedule},
+    workload::Mix,
 };
 use cartwheel_checker::Verdict;
-use cartwheel_environment::ZoneLatency;
-use cartwheel_protocol::bucket::Spread;
 use cartwheel_simulator::{Cluster as Simulation, Settings};
 
 use crate::SimulatedCluster;
@@ -22,47 +20,7 @@ use crate::SimulatedCluster;
 fn plan_of(faults: &[(u64, Fault)]) -> CampaignPlan {
     let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 100, fault.clone());
     let faults = faults.iter().map(planned).collect();
-    let quiet_at_ms = Vec::new();
-    let schedule = Schedule {
-        version: Version,
-        seed: 1,
-        nodes: 5,
-        zones: 1,
-        time_limit_ms: 700,
-        faults,
-        quiet_at_ms,
-    };
-    CampaignPlan {
-        seed: 1,
-        workload: Workload::Cart,
-        concurrency: 4,
-        rate: 100.0,
-        sla: None,
-        time_limit: Duration::from_millis(700),
-        mix: Mix::default(),
-        has_strict_clients: true,
-        drops_tokens: false,
-        roams: false,
-        pinned_clients: 1,
-        http_clients: 0,
-        carts: 3,
-        cart_size: 20,
-        burst_every: None,
-        operations: None,
-        n: 3,
-        r: None,
-        w: None,
-        spread: Spread::Node,
-        zone_latency: ZoneLatency::default(),
-        timeout: Duration::from_secs(1),
-        quiet_within: Duration::from_secs(60),
-        repair_interval: None,
-        is_measured: false,
-        nemeses: schedule.nemeses(),
-        min_additions: 5,
-        awaited_additions: 0,
-        schedule,
-    }
+    CampaignPlan::small(Schedule::of(5, 700, faults))
 }
 
 /// Runs four seconds of one pinned client with an SLA on a simulated cluster.

@@ -142,16 +142,7 @@ impl RunningCluster {
     /// # Errors
     /// A request fails, or the cart is not empty afterwards.
     pub async fn empty_cart(&self, cart: &str, timeout: Duration) -> anyhow::Result<()> {
-        let options = CallOptions {
-            zone: None,
-            node: None,
-            only: false,
-            is_http: false,
-            strict: true,
-            r: None,
-            w: None,
-            timeout,
-        };
+        let options = CallOptions { strict: true, ..CallOptions::new(timeout) };
         let call = |action| self.call(options.call(CART_BUCKET, cart, action));
         let add_ids = async || -> anyhow::Result<Vec<String>> {
             let CallResponse::Cart { items, .. } = call(Action::Read).await? else {

@@ -6,8 +6,6 @@ mod final_phase;
 use std::time::Duration;
 
 use cartwheel_checker::{Verdict, cas_register, writable::Quorums};
-use cartwheel_environment::ZoneLatency;
-use cartwheel_protocol::bucket::Spread;
 
 use crate::{
     cluster_api::fake::{FakeCluster, Flaws},
@@ -16,57 +14,21 @@ use crate::{
     },
     fault::{Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Wipe, ZoneNumber},
     history::{History, Recorder},
-    schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleParams, Version},
+    schedule::{Planned, Schedule, ScheduleParams},
     workload::{Mix, Workload},
 };
 
 fn params() -> ScheduleParams {
-    ScheduleParams {
-        nodes: 5,
-        zones: 1,
-        time_limit_ms: 700,
-        nemeses: Nemesis::DEFAULT.to_vec(),
-        fault_every_ms: 100,
-        fault_for_ms: None,
-        may_lose: 1,
-        has_quiet_points: true,
-        min_members: MIN_MEMBERS,
-    }
+    ScheduleParams { time_limit_ms: 700, fault_every_ms: 100, ..ScheduleParams::default() }
 }
 
 fn plan(workload: Workload) -> CampaignPlan {
-    let schedule = Schedule::generate(1, &params());
     CampaignPlan {
-        seed: 1,
         workload,
-        concurrency: 4,
         rate: 2_000.0,
-        sla: None,
-        time_limit: Duration::from_millis(700),
-        mix: Mix::default(),
-        has_strict_clients: true,
-        drops_tokens: false,
-        roams: false,
-        pinned_clients: 1,
-        http_clients: 0,
-        carts: 3,
-        cart_size: 20,
-        burst_every: None,
-        operations: None,
-        n: 3,
-        r: None,
-        w: None,
-        spread: Spread::Node,
-        zone_latency: ZoneLatency::default(),
         timeout: Duration::from_millis(20),
         quiet_within: Duration::from_millis(300),
-        repair_interval: None,
-        is_measured: false,
-        nemeses: schedule.nemeses(),
-        // Low, because the test machine may be busy.
-        min_additions: 5,
-        awaited_additions: 0,
-        schedule,
+        ..CampaignPlan::small(Schedule::generate(1, &params()))
     }
 }
 
@@ -264,15 +226,7 @@ fn plan_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> CampaignPlan {
     let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 100, fault.clone());
     let faults = faults.iter().map(planned).collect();
     let quiet_at_ms = quiet_at_ms.to_vec();
-    let schedule = Schedule {
-        version: Version,
-        seed: 1,
-        nodes: 5,
-        zones: 1,
-        time_limit_ms: 700,
-        faults,
-        quiet_at_ms,
-    };
+    let schedule = Schedule { quiet_at_ms, ..Schedule::of(5, 700, faults) };
     schedule.check(&params()).expect("it keeps within the budget");
     CampaignPlan { nemeses: schedule.nemeses(), schedule, ..plan(Workload::Cart) }
 }
