@@ -7,24 +7,12 @@ use std::collections::BTreeMap;
 
 use crate::repository::CORE;
 
-/// A baseline's core may predate this constant. Otherwise the glob imports below shadow it.
-#[allow(dead_code, reason = "it is used only with an older core")]
-const SOURCES: &[(&str, &str)] = &[];
-
 /// Returns the text of each file of the core that this binary was built from, by its path below
 /// the root.
 fn built_sources() -> BTreeMap<String, &'static str> {
-    let protocol = {
-        use cartwheel_protocol::*;
-        SOURCES
-    };
-    let atomic = {
-        use cartwheel_atomic::*;
-        SOURCES
-    };
-
+    let built = [cartwheel_protocol::SOURCES, cartwheel_atomic::SOURCES, cartwheel_driver::SOURCES];
     let mut sources = BTreeMap::new();
-    for (directory, files) in CORE.into_iter().zip([protocol, atomic, cartwheel_driver::SOURCES]) {
+    for (directory, files) in CORE.into_iter().zip(built) {
         let package = directory.trim_end_matches("src");
         sources.extend(files.iter().map(|(path, text)| (format!("{package}{path}"), *text)));
     }
