@@ -28,12 +28,7 @@ pub(crate) fn bytes(bytes: &[u8]) -> Result<Exit, Failure> {
 /// Prints rows in aligned columns under their headings.
 pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) {
     let rows: Vec<_> = std::iter::once(headings.map(str::to_owned)).chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: [usize; N] = std::array::from_fn(|column| width(column).unwrap_or(0));
-    for row in &rows {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  "));
-        line(cells.collect::<String>().trim_end());
-    }
+    cartwheel_args::table(&rows, N).iter().for_each(line);
 }
 
 /// Prints a value as one JSON document.

@@ -53,7 +53,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "text",
         ],
     ),
-    ("report", &["campaign", "checker", "text"]),
+    ("report", &["args", "campaign", "checker", "text"]),
     ("traffic", &["campaign", "client", "environment"]),
     (
         "harness",
@@ -154,8 +154,8 @@ fn check_no_mutants_in_dependencies(path: &str, manifest: &str) -> Vec<Complaint
     complaints
 }
 
-fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
-    // Everything outside the core is a driver, so a crate that moves or is added stays checked.
+fn check_only_the_core_names_messages(source: &Source) -> Vec<Complaint> {
+    // This covers everything outside the core, so a crate that moves or is added stays checked.
     let is_core = source.path.starts_with("protocol/") && !source.path.starts_with(DRIVER);
     if is_core || !source.path.contains("src/") {
         return Vec::new();
@@ -171,7 +171,7 @@ fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
     lines
         .filter(|(_, line)| names(line, "Message::") || names(line, "protocol::Body::"))
         .map(|(at, line)| {
-            format!("{}:{}: a driver names a protocol message: {line}", source.path, at + 1)
+            format!("{}:{}: only the core may name a message: {line}", source.path, at + 1)
         })
         .collect()
 }
@@ -362,7 +362,7 @@ fn check_mutant_conditions(sources: &[Source], allowed: &[(&str, &str)]) -> Vec<
     complaints
 }
 
-/// Every mutant has a statement in the core, or a condition there or in a driver.
+/// Every mutant has a statement in the core, or a condition there or elsewhere.
 fn check_mutants_have_sites(sources: &[Source]) -> Vec<Complaint> {
     let mut declared = Vec::new();
     let mut sites = BTreeSet::new();
@@ -544,7 +544,7 @@ fn the_tree_is_tidy() {
         complaints.extend(check_form_of_mutants(source));
         complaints.extend(check_core_links_no_std(source));
         complaints.extend(check_debug_assertions_are_run(source));
-        complaints.extend(check_drivers_name_no_message(source));
+        complaints.extend(check_only_the_core_names_messages(source));
         complaints.extend(check_excuses_quote_guarantees(source, &guarantees));
     }
     complaints.extend(check_mutant_conditions(&sources, MUTANT_CONDITIONS));
@@ -602,15 +602,15 @@ fn mutants_in_a_dependency_are_found() {
 }
 
 #[test]
-fn a_driver_that_names_a_message_is_found() {
+fn a_message_that_is_named_outside_the_core_is_found() {
     for (path, complaints) in [("src/a.rs", 1), ("node/rpc/src/a.rs", 1), ("protocol/src/a.rs", 0)]
     {
         let named = source(path, "    Message::Put { .. } => {}\n");
-        assert_eq!(check_drivers_name_no_message(&named).len(), complaints, "{path}");
+        assert_eq!(check_only_the_core_names_messages(&named).len(), complaints, "{path}");
     }
     let other =
         source("node/src/shard.rs", "Input::Message { from, message }\nMessage::partition()\n");
-    assert_eq!(check_drivers_name_no_message(&other).len(), 0);
+    assert_eq!(check_only_the_core_names_messages(&other).len(), 0);
 }
 
 #[test]

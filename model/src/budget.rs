@@ -37,7 +37,8 @@ cartwheel_args::named_enum! {
         CatchUp = "catch-up",
         /// An owner begins to compare its tree with another's, or continues.
         AntiEntropy = "anti-entropy",
-        /// A node looks for corrupt records, and asks other owners for the objects of those it knows.
+        /// A node looks for corrupt records, and asks other owners for the objects of those it
+        /// knows.
         Recover = "recover",
         /// A node bumps the view.
         ViewBump = "view-bump",

@@ -29,7 +29,8 @@ cartwheel_args::named_enum! {
         EmptySync = "empty-sync",
         /// Merkle trees are complete in the initial state.
         BuiltTrees = "built-trees",
-        /// A node finishes its startup scan of an intact disk just before it gets a barrier's request.
+        /// A node finishes its startup scan of an intact disk just before it gets a barrier's
+        /// request.
         StartupScan = "startup-scan",
         /// A barrier does not read a status that would only keep it waiting.
         WaitingPolls = "waiting-polls",

@@ -1,12 +1,12 @@
 //! Conventions shared by all flags and configuration options.
 //!
 //! Durations and sizes always carry a unit (`500ms`, `90s`, `512MiB`), and a mistyped name gets a
-//! suggestion. The node, the campaigns and the command all parse user input, and have no
-//! other crate in common. The programs that reply to it also share [`counted`] and [`wrap`].
+//! suggestion. The node, the campaigns and the command all parse user input, and have no other
+//! crate in common. The programs that reply to it also share their formatting, such as [`wrap`].
 
 mod named_enum;
 
-use std::{fmt::Display, time::Duration};
+use std::{borrow::Borrow, fmt::Display, time::Duration};
 
 const DURATION_UNITS: [(&str, u128); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
@@ -111,6 +111,30 @@ pub fn counted(count: impl Display, noun: &str) -> String {
     let count = count.to_string();
     let plural = if count == "1" { "" } else { "s" };
     format!("{count} {noun}{plural}")
+}
+
+/// Lists names in a sentence: `n1, n2 and n3`.
+pub fn listed(names: &[impl Borrow<str>], conjunction: &str) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => {
+            format!("{} {conjunction} {}", first.join(", "), last.borrow())
+        }
+        _ => names.concat(),
+    }
+}
+
+/// Lays out rows of equal length in columns. The first `left` columns are aligned to the left, and
+/// the others to the right.
+pub fn table(rows: &[impl AsRef<[String]>], left: usize) -> Vec<String> {
+    let width = |at: usize| rows.iter().map(|row| row.as_ref()[at].chars().count()).max();
+    let columns = rows.first().map_or(0, |row| row.as_ref().len());
+    let widths: Vec<usize> = (0..columns).filter_map(width).collect();
+    let cell = |(at, text): (usize, &String)| {
+        let width = widths[at];
+        if at < left { format!("{text:<width$}  ") } else { format!("{text:>width$}  ") }
+    };
+    let lines = rows.iter().map(|row| row.as_ref().iter().enumerate().map(cell).collect());
+    lines.map(|line: String| line.trim_end().to_owned()).collect()
 }
 
 /// Joins words with spaces into lines of at most `width` characters. A longer word gets its own

@@ -1,10 +1,8 @@
 //! Formatting of numbers, times, paths and paragraphs for people.
 
-use std::{
-    borrow::Borrow,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
+pub use cartwheel_args::listed;
 use cartwheel_text::mask_credentials;
 
 /// Formats a number with thousands separators: `8,206`.
@@ -18,16 +16,6 @@ pub fn thousands(number: u64) -> String {
 /// Formats a number and a noun with a regular plural: `1 read`, `8,206 reads`.
 pub fn counted(number: u64, noun: &str) -> String {
     cartwheel_args::counted(thousands(number), noun)
-}
-
-/// Lists names in a sentence: `n1, n2 and n3`.
-pub fn listed(names: &[impl Borrow<str>], conjunction: &str) -> String {
-    match names {
-        [first @ .., last] if !first.is_empty() => {
-            format!("{} {conjunction} {}", first.join(", "), last.borrow())
-        }
-        _ => names.concat(),
-    }
 }
 
 /// Formats a latency in milliseconds: `0.8 ms`, `45 ms`, `1,204 ms`.

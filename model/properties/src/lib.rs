@@ -19,7 +19,7 @@ pub use behaviour::Behaviour;
 pub use decrees::{
     Decrees, KnownRow, describe_save, describe_saved, known_rows, lost_knowledge, violated_by,
 };
-pub use ledger::{Copies, EarlierWrites, Ledger, Violation};
+pub use ledger::{Copies, EarlierWrites, Ledger, Violation, id_of};
 pub use property::Property;
 pub use set::PropertySet;
 pub use share::Share;

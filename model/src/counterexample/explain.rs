@@ -5,6 +5,7 @@
 //! states, [`PREDICATES`] has a function that finds the offending write or node. Either sentence is
 //! followed by the history of every write that it names.
 
+use cartwheel_properties::id_of;
 use cartwheel_protocol::{
     Effect, Input, MESSAGE_KINDS, Timer,
     id::{AddId, NodeId},
@@ -25,7 +26,7 @@ use crate::{
         action::Action,
         client::{Op, write_name},
         disk::Cell,
-        ghost::{WriteStatus, id_of},
+        ghost::WriteStatus,
     },
 };
 

@@ -4,6 +4,7 @@
 //! A value is named after the task that wrote it, so `{c1.1} [n1:1]` is the first write of client 1
 //! with its vector clock. `check --verbose` prints every input and effect instead.
 
+use cartwheel_properties::id_of;
 use cartwheel_protocol::{
     Content, Effect, MESSAGE_KINDS, Message, Receipt, Report,
     id::{AddId, NodeId},
@@ -24,7 +25,6 @@ use crate::{
         action::Action,
         client::{Op, TaskKind},
         disk::Cell,
-        ghost::id_of,
     },
 };
 
@@ -111,11 +111,7 @@ pub(super) fn has(world: &World, op: Op, key: &RecordKey, cell: Option<&Cell>) -
 
 /// `n1`, `n1 and n2`, or `n1, n2 and n3`
 pub(super) fn list(names: impl IntoIterator<Item = String>) -> String {
-    let names: Vec<String> = names.into_iter().collect();
-    match &names[..] {
-        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
-        _ => names.concat(),
-    }
+    cartwheel_args::listed(&Vec::from_iter(names), "and")
 }
 
 /// Returns the name of the node at this position.

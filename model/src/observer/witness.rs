@@ -49,9 +49,11 @@ cartwheel_args::named_enum! {
         Restarted = "a node restarts",
         /// A non-empty disk was wiped.
         DiskLost = "a disk is lost",
-        /// An acknowledged write was lost, which is excused because W or more disks or records were.
+        /// An acknowledged write was lost, which is excused because W or more disks or records
+        /// were.
         LostWithDisks = "an acknowledged write is lost with W or more disks",
-        /// An acknowledged write was lost, which is excused because the bucket uses last-write-wins.
+        /// An acknowledged write was lost, which is excused because the bucket uses
+        /// last-write-wins.
         LostToLastWrite = "last-write-wins discards an acknowledged write",
         /// A disk was rolled back to an earlier state.
         RolledBack = "a disk is rolled back",
@@ -123,7 +125,8 @@ cartwheel_args::named_enum! {
         Changed = "a change is finished",
         /// A change of the layout was amended.
         Amended = "a change is amended",
-        /// A change of the spread to zones became binding for a write that was already acknowledged.
+        /// A change of the spread to zones became binding for a write that was already
+        /// acknowledged.
         ZonesPromised = "an earlier write must span zones",
         /// A strict read was answered in a joint view after a strict write was acknowledged.
         JointRead = "a joint view serves a strict read",

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use cartwheel_monitors::{Finding, Id, Outcome, Request};
+use cartwheel_properties::id_of;
 use cartwheel_protocol::{bucket::Kind, object::Object};
 
 use crate::{
@@ -12,7 +13,6 @@ use crate::{
     world::{
         World,
         client::{Op, TaskKind, write_name},
-        ghost::id_of,
     },
 };
 

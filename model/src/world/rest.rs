@@ -1,6 +1,7 @@
 //! Quiescence: whether anything is still in progress in a world, and whether the replicas should
 //! have converged.
 
+use cartwheel_properties::id_of;
 use cartwheel_protocol::{
     Sum, Timer, TreeId,
     id::AddId,
@@ -9,7 +10,7 @@ use cartwheel_protocol::{
     vector_clock::Dot,
 };
 
-use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries};
+use crate::world::{World, client::Op, host::Host, reap::ReapedEntries};
 
 impl World {
     /// Whether an operation has finished, with whatever outcome.

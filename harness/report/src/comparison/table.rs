@@ -109,13 +109,7 @@ impl Table {
             row.extend(self.columns.iter().map(|column| column.heading[line].to_owned()));
         }
         rows.extend(self.rows.iter().cloned());
-
-        let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
-        let line = |row: &Vec<String>| {
-            let cells = (1..row.len()).map(|at| format!("  {:>1$}", row[at], width(at)));
-            format!("{:<1$}", row[0], width(0)) + &cells.collect::<String>()
-        };
-        rows.iter().map(line).collect::<Vec<_>>().join("\n")
+        cartwheel_args::table(&rows, 1).join("\n")
     }
 }
 
