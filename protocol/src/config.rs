@@ -129,6 +129,7 @@ pub struct Config {
     /// oldest first. At the full budget, new requests are refused as overloaded.
     pub max_object_bytes: usize,
     /// Size in bytes from which an object is *large*: reads, and writes of a register, use deltas.
+    /// For a read, a cart's cancelled ids do not count.
     pub large_object_bytes: usize,
     /// Size in bytes from which a read of an object that is not large compares digests, so that an
     /// equal replica is not sent.
