@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cartwheel_protocol::{
     Report,
     bucket::{Bucket, BucketName},
+    format,
     id::{AddId, PutId, Zone},
     key::{Key, Partition, Partitions},
     object::Addition,
@@ -18,7 +19,7 @@ use cartwheel_protocol::{
 use super::*;
 use crate::{
     engine::{Reader, testing::TestEngine},
-    storage::rows::BASES,
+    storage::{engine_key, rows::BASES},
 };
 
 /// A delay long enough for all of a request's timers to expire.
@@ -108,6 +109,48 @@ fn queued_responses_are_handled_before_overdue_timers() {
     assert!(matches!(response, Response::Written { slots: 2.., .. }), "{response}");
     let silent = |report: &Report| matches!(report, Report::Silent(_));
     assert!(!nodes[0].take_reports().iter().any(silent), "no peer timed out");
+}
+
+#[test]
+fn equal_replica_of_an_uncached_cart_with_many_removals_is_neither_read_nor_sent() {
+    let view = view(3);
+    let mut nodes: Vec<Node> = (1..=3).map(|id| node(id, &view)).collect();
+    let key = view.place(request("carts", "k", Operation::Get).key);
+    let limits = Limits { cache_bytes: 1 << 10, ..Limits::default() };
+    for owner in &mut nodes[1..] {
+        owner.shard.storage = ShardStorage::new(ShardId(0), 1, &limits);
+    }
+    let mut exchange = |operation| {
+        let client = nodes[0].request(request("carts", "k", operation));
+        nodes[0].sync();
+        let mut response_bytes = 0;
+        for (to, message) in nodes[0].sent() {
+            let owner = &mut nodes[to.0 as usize - 1];
+            if message.is_read() {
+                // A read of the engine would now wait for a prefetch, which never ends.
+                (0..64).for_each(|_| owner.shard.storage.note_read(STALL, 0));
+                owner.io.engine.set(&engine_key(&key), Some("unreadable".into()));
+            }
+            owner.deliver(NodeId(1), message);
+            owner.turn();
+            owner.sync();
+            for (_, response) in owner.sent() {
+                response_bytes += format::encode_message(&response).len();
+                nodes[0].deliver(to, response);
+            }
+        }
+        nodes[0].turn();
+        (nodes[0].take_response(client).expect("a response"), response_bytes)
+    };
+
+    for first in [0, 2_000, 4_000] {
+        let cancel: Vec<_> = (first..first + 2_000).map(AddId).collect();
+        exchange(Operation::change(&cancel, &[]));
+    }
+    let (response, bytes) = exchange(Operation::Get);
+    let Response::Found { object, owners: 2.., .. } = response else { panic!("{response}") };
+    assert_eq!(object.cancelled().len(), 6_000);
+    assert!(bytes < 200, "{bytes} bytes");
 }
 
 #[test]
