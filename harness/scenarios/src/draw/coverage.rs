@@ -75,6 +75,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("runs::MAX", Measure("starts of a node")),
     ("view::MAX_SETTLED", Test("tests/membership/staging.rs")),
     ("selection::MAX_WITHDRAWALS", Test("tests/membership/changes.rs")),
+    ("digest::BUFFER_BYTES", Test("tests/protocol/vectors_and_contexts.rs")),
     ("staged::MAX", Test("tests/membership/staging.rs")),
     ("contacts::MAX_ANNOUNCED", Test("tests/membership/addresses.rs")),
     ("contacts::MAX_DIALLED_BACK", Test("tests/membership/addresses.rs")),
