@@ -8,6 +8,7 @@ use cartwheel_client::{
     service::Directory,
 };
 use cartwheel_protocol::id::ClusterId;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use futures::future::join_all;
 use tokio::net::lookup_host;
 
@@ -121,7 +122,7 @@ impl KeyFormat {
     /// A key as it is printed. One that is no plain text is escaped.
     pub(crate) fn text(&self, key: &[u8]) -> String {
         match str::from_utf8(key) {
-            _ if self.key_hex => key.iter().map(|byte| format!("{byte:02x}")).collect(),
+            _ if self.key_hex => HEXLOWER_PERMISSIVE.encode(key),
             Ok(text) if !text.contains(char::is_control) => text.to_owned(),
             Ok(_) | Err(_) => key.escape_ascii().to_string(),
         }
@@ -132,11 +133,7 @@ impl KeyFormat {
         if !self.key_hex {
             return Ok(key.as_bytes().to_vec());
         }
-        let digits: Option<Vec<u8>> =
-            key.chars().map(|digit| digit.to_digit(16).map(|digit| digit as u8)).collect();
-        let pairs = digits.filter(|digits| digits.len().is_multiple_of(2));
-        let bytes = |digits: Vec<u8>| digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect();
-        pairs.map(bytes).ok_or_else(|| {
+        HEXLOWER_PERMISSIVE.decode(key.as_bytes()).map_err(|_| {
             let expected = "--key-hex expects pairs of hexadecimal digits, such as ff00";
             Failure::arguments(format!("invalid key '{key}': {expected}"))
         })

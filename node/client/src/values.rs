@@ -5,6 +5,7 @@ use std::{fmt, str::FromStr, time::Duration};
 use cartwheel_protocol::{
     bucket::BucketName, context::Context as CoreContext, id::NodeId, key::Key, vector_clock::Dot,
 };
+use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::error::Error;
 
@@ -110,10 +111,7 @@ impl Context {
 
 impl fmt::Display for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Every HTTP read shows a context, and `{:02x}` is slow.
-        let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value)]);
-        let digits = self.to_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        f.write_str(&digits.map(digit).collect::<String>())
+        f.write_str(&HEXLOWER_PERMISSIVE.encode(&self.to_bytes()))
     }
 }
 
@@ -121,10 +119,8 @@ impl FromStr for Context {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let (pairs, []) = text.as_bytes().as_chunks() else { return Err(Error::CorruptContext) };
-        let digit = |byte: u8| char::from(byte).to_digit(16).ok_or(Error::CorruptContext);
-        let bytes = pairs.iter().map(|&[high, low]| Ok((digit(high)? << 4 | digit(low)?) as u8));
-        Self::from_bytes(&bytes.collect::<Result<Vec<u8>, Error>>()?)
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes());
+        Self::from_bytes(&bytes.map_err(|_| Error::CorruptContext)?)
     }
 }
 

@@ -9,6 +9,7 @@ use std::{
 
 use cartwheel_client::{AtomicError, Client, Context, Found, Options, Versioned, Written};
 use cartwheel_protocol::limits::MAX_VALUE;
+use data_encoding::HEXLOWER;
 use serde_json::json;
 
 use crate::{
@@ -276,12 +277,8 @@ fn show_raw(values: &[Vec<u8>]) -> Result<Exit, Failure> {
 fn as_json(value: &[u8]) -> serde_json::Value {
     match std::str::from_utf8(value) {
         Ok(text) => text.into(),
-        Err(_) => json!({ "hex": hex(value) }),
+        Err(_) => json!({ "hex": HEXLOWER.encode(value) }),
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// A value as text for people.
