@@ -12,10 +12,30 @@ const REGENERATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test e2e reference";
 
 const COLUMNS: usize = 100;
 
-/// A flag that this many commands have in common is described only once.
-const MIN_USES_OF_SHARED_FLAG: usize = 5;
+/// An argument that this many commands have in common is described only once.
+const MIN_USES_OF_SHARED_FLAG: usize = 3;
 
-const CONNECTION_FLAGS: &str = "--node --cluster --tls --timeout";
+/// The names of shared flags that occur together. A group may contain earlier ones.
+const GROUPS: [(&str, &str); 3] = [
+    ("CONNECTION", "--node --cluster --tls --timeout"),
+    ("REQUEST", "--json -r -w --strict"),
+    ("CHANGE", "--plan --accept-loss --force --wait --json CONNECTION"),
+];
+
+/// The commands that a how-to guide explains. The page links to it instead of repeating their help.
+const GUIDES: [(&str, &str); 11] = [
+    ("serve", "operations.md#bootstrap-a-cluster"),
+    ("init", "operations.md#bootstrap-a-cluster"),
+    ("member", "operations.md#add-and-remove-nodes"),
+    ("wait", "operations.md#before-you-erase-a-disk"),
+    ("backup", "operations.md#back-up"),
+    ("restore", "recovery.md#restore-a-backup"),
+    ("expire", "expiry.md"),
+    ("reap", "operations.md#reclaim-space"),
+    ("record", "recovery.md#a-store-is-corrupt"),
+    ("cert", "security.md#certificates"),
+    ("token", "security.md#access-tokens"),
+];
 
 /// The help text of a command.
 pub(crate) struct Help {
@@ -151,7 +171,11 @@ impl Summary {
     fn section(&self, shared: &[&Argument]) -> String {
         let Self { path, about, usage, arguments, notes } = self;
         let level = "#".repeat(path.len() + 1);
-        let mut text = format!("\n{level} {}\n\n{about}.\n\n```text\n{usage}\n", path.join(" "));
+        let name = path.join(" ");
+        let guide = GUIDES.iter().find(|(command, _)| *command == name);
+        let link =
+            guide.map(|(_, page)| format!(" ([guide](../how-to/{page}))")).unwrap_or_default();
+        let mut text = format!("\n{level} {name}\n\n{about}{link}.\n\n```text\n{usage}\n");
         // The page of options describes the flags of `serve` that are node options.
         let is_node_option = |argument: &Argument| {
             let name = argument.name().trim_start_matches('-').replace('-', "_");
@@ -163,18 +187,22 @@ impl Summary {
             if is_node_option(argument) {
                 option_names.push(argument.name());
             } else if shared.contains(&argument) {
-                shared_names.push(argument.name());
+                // The usage already names the positional ones.
+                shared_names.extend(argument.syntax.starts_with('-').then_some(argument.name()));
             } else {
                 text += &argument.row();
             }
         }
         for (label, names) in [("Node options:", option_names), ("Shared:", shared_names)] {
             if !names.is_empty() {
-                let names = names.join(" ").replace(CONNECTION_FLAGS, "CONNECTION");
+                let mut names = names.join(" ");
+                for (group, flags) in GROUPS {
+                    names = names.replace(flags, group);
+                }
                 text += &wrap(&format!("  {label:<26} "), 30, &names);
             }
         }
-        for note in notes {
+        for note in notes.iter().filter(|note| guide.is_none() || note.starts_with("Exit codes")) {
             text += &format!("\n{note}\n");
         }
         text + "```\n"
@@ -183,34 +211,35 @@ impl Summary {
 
 #[test]
 fn commands_page_is_current() {
-    let mut body = format!(
-        "\
-Every command and flag. `cartwheel help COMMAND` adds examples. The flags of `serve` are described
-under [node options](options.md), and nemeses under [faults](faults.md).
+    let mut body = "\
+Every command and flag. `cartwheel help COMMAND` adds examples and explanations. The flags of
+`serve` are described under [node options](options.md), and nemeses under [faults](faults.md).
 
 - Durations and sizes need a unit: `500ms`, `90s`, `2m`, `1h`, `7d`; `100B`, `64KiB`, `512MiB`.
-- Exit codes follow Jepsen: 0 valid or done, 1 invalid or refused, 2 unknown, 254 bad arguments,
-  255 crashed or unreachable. `serve` exits with 74 when it must halt, as after a store failure.
+- [Exit codes](exit-codes.md) follow Jepsen.
 
 ## Shared flags
 
-Each command names those that it takes. `CONNECTION` stands for
-`{CONNECTION_FLAGS}`.
+Each command names the arguments that it takes, singly or in the groups at the end of this list.
 
 ```text
 "
-    );
+    .to_owned();
     let commands: Vec<Summary> = all_help().into_iter().skip(1).map(Summary::of).collect();
     let all = || commands.iter().flat_map(|command| &command.arguments);
     let mut shared: Vec<&Argument> = Vec::new();
-    for flag in all().filter(|argument| argument.syntax.starts_with('-')) {
+    for flag in all() {
         let uses = all().filter(|other| *other == flag).count();
         // Commands name a shared flag, so its name must have one meaning.
         let is_listed = shared.iter().any(|listed| listed.name() == flag.name());
         if uses >= MIN_USES_OF_SHARED_FLAG && !is_listed {
-            body += &flag.row();
             shared.push(flag);
         }
+    }
+    shared.sort_by_key(|argument| argument.syntax.starts_with('-'));
+    body.extend(shared.iter().map(|argument| argument.row()));
+    for (group, flags) in GROUPS {
+        body += &Argument { syntax: group.to_owned(), meaning: flags.to_owned() }.row();
     }
     body += "```\n";
     for command in &commands {
