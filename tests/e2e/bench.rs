@@ -83,6 +83,20 @@ async fn keys_of_a_running_cluster_are_not_overwritten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn carts_are_filled_with_more_removals_than_one_change_holds() {
+    let cluster = TestCluster::start(3).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let flags = format!("bench --against {node} --operation get --keys 1 --items 1 --clients 1");
+    let flags = format!("{flags} --removals 5000 --time-limit 1s --warm-up 0s");
+    let (code, output) = cartwheel(&Vec::from_iter(flags.split(' ')));
+    assert_eq!(code, 0, "{output}");
+
+    let client = cluster.client().await;
+    let cart = client.cart("cartwheel-bench-0").show().await.expect("a read");
+    assert_eq!((cart.items.len(), cart.cancelled.len()), (1, 5_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failed_requests_give_exit_code_2_and_no_latency() {
     let cluster = TestCluster::start(2).await;
     let node = cluster.nodes.addresses()[0].to_string();

@@ -101,7 +101,7 @@ pub struct BenchArgs {
     pub items: u16,
     /// Number of removals that each cart starts with
     #[arg(long, default_value_t = 0, value_name = "N",
-        value_parser = clap::value_parser!(u16).range(..=2_048), help_heading = "Workload")]
+        value_parser = clap::value_parser!(u16).range(..=64_000), help_heading = "Workload")]
     pub removals: u16,
     /// Bucket [default: lww; carts for cart-add or with --items]
     ///

@@ -23,6 +23,8 @@ use tokio::{task::JoinSet, time::sleep_until};
 const ITEMS: usize = 200;
 /// The number of removals that each cart remembers.
 const REMOVALS: usize = 2_000;
+/// The number of ids that one change may cancel.
+const MAX_CANCELS: usize = 2_048;
 /// One in this many additions to a cart also makes a removal. It cannot share a change, and every
 /// replica stores the whole cart again.
 const REMOVES_ONE_IN: usize = 8;
@@ -73,7 +75,14 @@ pub(crate) async fn fill(
     removals: usize,
 ) -> Result<(), Error> {
     let removed = &(0..removals).map(|_| new_add_id()).collect::<Vec<_>>();
-    let change = |cart: Cart| async move { cart.change(removed, items).await.map(drop) };
+    let change = |cart: Cart| async move {
+        let mut batches = removed.chunks(MAX_CANCELS);
+        cart.change(batches.next().unwrap_or_default(), items).await?;
+        for batch in batches {
+            cart.cancel(batch).await?;
+        }
+        Ok(())
+    };
     stream::iter(carts).map(Ok).try_for_each_concurrent(FILL_CONCURRENCY, change).await
 }
 
