@@ -14,7 +14,7 @@ pub(crate) const DRIVER: &str = "driver";
 /// have none.
 const SUBJECTS: &[(&[&str], &[&str])] = &[
     (&[ATOMIC], &["atomic/src"]),
-    (&[SIMULATOR], &["atomic/src/driver", "atomic/src/pacing.rs"]),
+    (&[SIMULATOR], &["atomic/src/executor", "atomic/src/pacing.rs"]),
     (
         &[DRIVER],
         &[
@@ -190,8 +190,8 @@ mod tests {
     fn the_atomic_model_runs_the_proposer_and_its_record_but_not_the_driver() {
         let with = |other| ["protocol/atomic/src/proposer.rs", other].map(str::to_owned);
         assert!(are_all_atomic(&with("protocol/atomic/src/record.rs")));
-        assert!(!are_all_atomic(&with("protocol/atomic/src/driver/mod.rs")));
-        assert!(are_all_atomic(&with("protocol/atomic/src/driver/tests.rs")));
+        assert!(!are_all_atomic(&with("protocol/atomic/src/executor/mod.rs")));
+        assert!(are_all_atomic(&with("protocol/atomic/src/executor/tests.rs")));
         assert!(!are_all_atomic(&with("protocol/src/key.rs")));
         assert!(!are_all_atomic(&["protocol/atomic/src/config.rs".to_owned()]));
     }

@@ -1,4 +1,4 @@
-//! The driver of the protocol's retry loop ([`Attempts`]): sends its attempts, sleeps, and reports
+//! Executes the protocol's retry loop ([`Attempts`]): sends its attempts, sleeps, and reports
 //! how each attempt ended. Dropping an attempt cancels it.
 
 use std::{

@@ -63,9 +63,9 @@ impl Client {
             Err(why) => return Expired { postponed: Some(why.to_string()), ..Expired::default() },
         };
         let mut run = Expiry::new(Arc::new(directory.view.clone()));
-        let driver = Driver { client: self, directory: &directory, barrier_timeout };
+        let executor = Executor { client: self, directory: &directory, barrier_timeout };
         let mut expired = Expired::default();
-        let ended = driver.drive(&mut run, &mut expired, observe).await;
+        let ended = executor.execute(&mut run, &mut expired, observe).await;
         Expired { postponed: ended.err().map(|why| why.to_string()), ..expired }
     }
 }
@@ -73,15 +73,15 @@ impl Client {
 /// Why a run ended early.
 type Reason = Box<dyn std::error::Error + Send + Sync>;
 
-struct Driver<'a> {
+struct Executor<'a> {
     client: &'a Client,
     directory: &'a Directory,
     barrier_timeout: Duration,
 }
 
-impl Driver<'_> {
+impl Executor<'_> {
     /// Performs the run's tasks concurrently, and keeps `expired` up to date. An error cancels all.
-    async fn drive(
+    async fn execute(
         &self,
         run: &mut Expiry,
         expired: &mut Expired,

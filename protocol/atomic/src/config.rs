@@ -77,7 +77,7 @@ mutants! {
     NoFinalGet = "no-final-get" of "A1",
     /// A put that was not acknowledged counts if the next get shows it.
     UnackedPutCounts = "unacked-put-counts" of "A1",
-    /// The driver's gets are sloppy, so they can miss acknowledged puts.
+    /// The executor's gets are sloppy, so they can miss acknowledged puts.
     SloppyRead = "sloppy-read" of "A1",
     /// A proposer sends its value although its second get shows a higher promise.
     HigherPromiseIgnored = "higher-promise-ignored" of "A1",

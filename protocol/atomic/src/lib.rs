@@ -55,13 +55,13 @@
 extern crate alloc;
 
 mod config;
-mod driver;
+mod executor;
 mod pacing;
 mod proposer;
 mod record;
 
 pub use config::{Config, Mutant};
-pub use driver::{Failure, Store, drive};
+pub use executor::{Failure, Store, drive};
 pub use proposer::{Outcome, Proposer, ProposerId, Step, Update};
 pub use record::{DecodeError, KEPT_WRITES, MAX_OVERHEAD, Record, Versioned};
 

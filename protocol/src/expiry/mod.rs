@@ -58,9 +58,9 @@ const OVERLOAD_PAUSE: Duration = Duration::from_millis(200);
 
 /// One run over all expiring buckets of a view.
 ///
-/// The driver performs the actions of all tasks concurrently, and MUST pass each result to
+/// The caller performs the actions of all tasks concurrently, and MUST pass each result to
 /// [`Expiry::step`]. The run is finished when no task is left. If a step or an action fails, the
-/// driver MUST drop the run and all its tasks.
+/// caller MUST drop the run and all its tasks.
 #[derive(Clone, Debug)]
 pub struct Expiry {
     view: Arc<View>,
@@ -82,7 +82,7 @@ pub struct Expiry {
 /// A sequence of actions: the preparation of a run, the scan of a page, or the removal of a key.
 #[derive(Clone, Debug)]
 pub struct ExpiryTask {
-    /// What the driver does next.
+    /// What the caller does next.
     pub action: ExpiryAction,
     stage: Stage,
 }
@@ -105,7 +105,7 @@ struct Removal {
     is_partial: bool,
 }
 
-/// What the driver does next for an [`ExpiryTask`].
+/// What the caller does next for an [`ExpiryTask`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ExpiryAction {
     /// Read the wall clocks of these nodes.
@@ -238,7 +238,7 @@ impl Expiry {
             }
             // The node's response does not match the request.
             (Stage::Reading(_) | Stage::Removing(_), ExpiryInput::Response(_)) => None,
-            (stage, input) => panic!("the driver passed {input:?} to a task at {stage:?}"),
+            (stage, input) => panic!("the caller passed {input:?} to a task at {stage:?}"),
         };
 
         if let Some(next) = next {
@@ -268,7 +268,7 @@ impl Expiry {
     fn prepare(&mut self, input: ExpiryInput) -> Result<Vec<ExpiryTask>, Postponed> {
         mutant!(CutoffAfterBarrier, return mutants::read_clocks_last(self, input));
         let ExpiryInput::Clocks(clocks_ms) = input else {
-            assert!(matches!(input, ExpiryInput::BarrierPassed), "the driver skipped the barrier");
+            assert!(matches!(input, ExpiryInput::BarrierPassed), "the caller skipped the barrier");
             return Ok(self.begin_tasks());
         };
         self.slowest_ms = self.slowest(&clocks_ms)?;

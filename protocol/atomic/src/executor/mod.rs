@@ -1,4 +1,4 @@
-//! The driver: executes a proposer's steps against a [`Store`], with a timeout and backoff.
+//! Executes a proposer's steps against a [`Store`], with a timeout and backoff.
 //!
 //! The client library and the simulated client both use it, so simulated clusters test the
 //! decisions that applications rely on.

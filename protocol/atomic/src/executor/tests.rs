@@ -1,4 +1,4 @@
-//! The driver against a scripted store, in virtual time.
+//! The executor against a scripted store, in virtual time.
 
 use alloc::vec;
 use core::{
