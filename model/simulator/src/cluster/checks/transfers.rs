@@ -32,7 +32,7 @@ const COLD_AFTER_US: u64 = 1_000_000;
 /// forwarded request, its replication, a digest and the copy.
 const RACING_HOPS: u64 = 4;
 /// The copies that may be delivered per needed one. With so few partitions, a hint holder and
-/// anti-entropy often send the same page at once; `tests/transfers.rs` has tighter limits.
+/// anti-entropy often send the same page at once. The tests have tighter limits.
 const MAX_COPIES: u64 = 2;
 /// One in this many needed copies may be handed off again by the same node.
 const REPEATS_ONE_IN: u64 = 10;

@@ -3,7 +3,7 @@
 use cartwheel_properties::Property;
 use cartwheel_protocol::mutants::{self, Mutant};
 
-use crate::agreement::{walk, walk_amended, walk_read_one, walk_reaped, walk_rivals};
+use super::agreement::{walk, walk_amended, walk_read_one, walk_reaped, walk_rivals};
 
 /// Asserts that some seed makes the mutant violate `property`.
 fn assert_detected(mutant: Mutant, property: Property, run: impl Fn(u64) -> Result<(), String>) {

@@ -16,7 +16,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
 
-use crate::staging::accepting;
+use super::staging::accepting;
 
 const SEEDS: std::ops::Range<u64> = 0..40;
 /// A generous timeout, in milliseconds. The gossip period is 100 ms, and a change takes a few

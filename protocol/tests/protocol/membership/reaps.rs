@@ -16,7 +16,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, with_seeds};
 
-use crate::bumps::{first_of_three, saves, sent_views, step, weight};
+use super::bumps::{first_of_three, saves, sent_views, step, weight};
 
 const FLOOR: Option<AddId> = Some(AddId(7));
 

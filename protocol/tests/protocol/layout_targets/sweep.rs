@@ -5,7 +5,7 @@ use cartwheel_protocol::{
     ring::{Command, Layout},
 };
 
-use crate::{
+use super::{
     clusters::{form, member},
     measure::Ring,
 };

@@ -7,7 +7,7 @@
 use cartwheel_protocol::{id::Zone, ring::Command};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::clusters::{buckets, form, member};
+use super::clusters::{buckets, form, member};
 
 /// Bootstraps a cluster with 1,024 partitions and weights from 1 to `max_weight`, applies every
 /// kind of command that moves data, and returns a hash of all the layouts.

@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     ring::{Command, Layout, LayoutError, Member, PartitionCount, Plan},
 };
 
-use crate::{
+use super::{
     clusters::{buckets, form, member},
     measure::Ring,
 };

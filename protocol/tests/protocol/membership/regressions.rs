@@ -15,7 +15,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, network, with_seeds};
 
-use crate::bumps::{first_of_three, saves, step};
+use super::bumps::{first_of_three, saves, step};
 
 const LONG: u64 = 60_000;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cartwheel_protocol::ring::Member;
 
-use crate::{
+use super::{
     clusters::{form, member},
     measure::Ring,
 };

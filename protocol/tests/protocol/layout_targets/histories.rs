@@ -10,7 +10,7 @@ use proptest::{
     collection::vec, prelude::*, sample::Index, strategy::ValueTree, test_runner::TestRunner,
 };
 
-use crate::{
+use super::{
     clusters::{buckets, form, member},
     measure::{Ring, whole},
 };
