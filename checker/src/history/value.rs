@@ -87,17 +87,10 @@ impl Value {
 
     /// The text of a string, keyword or symbol.
     pub fn name(&self) -> Option<&str> {
-        match self {
-            Self::Text(name) | Self::Keyword(name) | Self::Symbol(name) => Some(name),
-            Self::Nil
-            | Self::Bool(_)
-            | Self::Int(_)
-            | Self::Float(_)
-            | Self::Vector(_)
-            | Self::Set(_)
-            | Self::Map(_)
-            | Self::Tagged(..) => None,
-        }
+        let (Self::Text(name) | Self::Keyword(name) | Self::Symbol(name)) = self else {
+            return None;
+        };
+        Some(name)
     }
 
     /// Returns the elements of a vector or set in order, ignoring any tag.

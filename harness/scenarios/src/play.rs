@@ -85,41 +85,58 @@ pub struct Failure {
     pub subject: Option<Subject>,
 }
 
-/// Kinds of failures.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Kind {
-    /// The simulator panicked, or code that it runs outside the steps of the core.
-    Panic,
-    /// A step has violated a property.
-    Violation(Property),
-    /// An acknowledged addition was lost.
-    Lost,
-    /// A cancelled addition reappeared.
-    Resurrected,
-    /// A read returned a duplicate addition, or one that no client made.
-    PhantomOrDuplicate,
-    /// An addition exists although its write definitely failed.
-    Denied,
-    /// A strict read missed a strict write.
-    Stale,
-    /// A client was not shown its own change.
-    Unseen,
-    /// A client was shown a wrong line or quantity.
-    Misreported,
-    /// The history of a register is not linearizable.
-    Nonlinearizable,
-    /// The checker reached no verdict on the history of a register.
-    Undecided,
-    /// Owners hold different copies at the end.
-    Diverged,
-    /// A write failed although a quorum was available.
-    Refused,
-    /// A node exited unexpectedly, or two nodes disagree on a layout.
-    UnexpectedError,
-    /// A liveness failure: the cluster did not converge after the faults ended.
-    NotConverged,
-    /// Too few writes were acknowledged for a meaningful result.
-    TooFewWrites,
+/// Defines [`Kind`] from the name and the meaning of each finding.
+macro_rules! kinds {
+    ($($Variant:ident = $name:literal: $meaning:literal,)+) => {
+        /// Kinds of failures.
+        #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+        pub enum Kind {
+            /// The simulator panicked, or code that it runs outside the steps of the core.
+            Panic,
+            /// A step has violated a property.
+            Violation(Property),
+            $(#[doc = $meaning] $Variant,)+
+        }
+
+        impl Kind {
+            /// Returns the name used in summaries.
+            pub fn name(self) -> &'static str {
+                match self {
+                    Self::Panic => "panic",
+                    Self::Violation(property) => property.name(),
+                    $(Self::$Variant => $name,)+
+                }
+            }
+
+            /// Returns a one-sentence description.
+            pub fn meaning(self) -> &'static str {
+                match self {
+                    Self::Panic => "The simulator panicked, or code that it runs outside a step.",
+                    Self::Violation(property) => property.meaning(),
+                    $(Self::$Variant => $meaning,)+
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    Lost = "lost": "An acknowledged addition is lost.",
+    Resurrected = "resurrected": "A cancelled addition is back.",
+    PhantomOrDuplicate = "phantom or duplicate": "A read returned a duplicate or phantom addition.",
+    Denied = "denied": "An addition exists although its client was told that the write failed.",
+    Stale = "stale": "A strict read missed a strict write.",
+    Unseen = "unseen": "A read did not show a change of its own session.",
+    Misreported = "misreported": "A read showed a wrong line or quantity.",
+    Nonlinearizable = "nonlinearizable":
+        "No order of a register's operations explains their results.",
+    Undecided = "undecided": "The checker reached no verdict on the history of a register.",
+    Diverged = "diverged": "The replicas of a key have permanently diverged.",
+    Refused = "refused": "A write failed although a quorum was available.",
+    UnexpectedError = "unexpected error":
+        "A node exited unexpectedly, or two nodes disagree on a layout.",
+    NotConverged = "not converged": "The cluster did not converge after the faults ended.",
+    TooFewWrites = "too few writes": "Too few writes were acknowledged for a meaningful result.",
 }
 
 /// The minimum percentage of acknowledged additions, among those that reached a node.
@@ -460,56 +477,6 @@ impl Failure {
         };
         self.kind == other.kind
             && (self.kind != Kind::NotConverged || stuck_reason(self) == stuck_reason(other))
-    }
-}
-
-impl Kind {
-    /// Returns a one-sentence description.
-    pub fn meaning(self) -> &'static str {
-        match self {
-            Self::Panic => "The simulator panicked, or code that it runs outside a step.",
-            Self::Violation(property) => property.meaning(),
-            Self::Lost => "An acknowledged addition is lost.",
-            Self::Resurrected => "A cancelled addition is back.",
-            Self::PhantomOrDuplicate => "A read returned a duplicate or phantom addition.",
-            Self::Denied => {
-                "An addition exists although its client was told that the write failed."
-            }
-            Self::Stale => "A strict read missed a strict write.",
-            Self::Unseen => "A read did not show a change of its own session.",
-            Self::Misreported => "A read showed a wrong line or quantity.",
-            Self::Nonlinearizable => "No order of a register's operations explains their results.",
-            Self::Undecided => "The checker reached no verdict on the history of a register.",
-            Self::Diverged => "The replicas of a key have permanently diverged.",
-            Self::Refused => "A write failed although a quorum was available.",
-            Self::UnexpectedError => {
-                "A node exited unexpectedly, or two nodes disagree on a layout."
-            }
-            Self::NotConverged => "The cluster did not converge after the faults ended.",
-            Self::TooFewWrites => "Too few writes were acknowledged for a meaningful result.",
-        }
-    }
-
-    /// Returns the name used in summaries.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Panic => "panic",
-            Self::Violation(property) => property.name(),
-            Self::Lost => "lost",
-            Self::Resurrected => "resurrected",
-            Self::PhantomOrDuplicate => "phantom or duplicate",
-            Self::Denied => "denied",
-            Self::Stale => "stale",
-            Self::Unseen => "unseen",
-            Self::Misreported => "misreported",
-            Self::Nonlinearizable => "nonlinearizable",
-            Self::Undecided => "undecided",
-            Self::Diverged => "diverged",
-            Self::Refused => "refused",
-            Self::UnexpectedError => "unexpected error",
-            Self::NotConverged => "not converged",
-            Self::TooFewWrites => "too few writes",
-        }
     }
 }
 

@@ -74,20 +74,8 @@ impl Error {
     /// expire too soon, and those that are over an hour ahead. Nothing has changed, so the addition
     /// can be retried under another id, as [`Cart::add`](crate::Cart::add) does.
     pub fn floor(&self) -> Option<AddId> {
-        match self {
-            Self::Refused(Refusal::TooOld(floor)) => Some(*floor),
-            Self::Refused(_)
-            | Self::Unavailable { .. }
-            | Self::Unknown(_)
-            | Self::Unreachable(_)
-            | Self::CorruptContext
-            | Self::Forbidden
-            | Self::BucketName(_)
-            | Self::Unexpected(_)
-            | Self::BadValue(_)
-            | Self::Contended
-            | Self::Invalid(_) => None,
-        }
+        let Self::Refused(Refusal::TooOld(floor)) = self else { return None };
+        Some(*floor)
     }
 
     /// Returns `true` if the operation definitely had no effect, which holds for every variant

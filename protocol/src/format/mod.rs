@@ -11,7 +11,7 @@
 //!
 //! Postcard is positional, so adding or reordering a field changes the bytes and fails the test of
 //! the samples in `protocol/tests/golden_bytes/`, which are frozen. Anything new may be sent or
-//! stored only after [`View::wire_version`] has reached the version that introduced it (rule U1).
+//! stored only after `View::wire_version` has reached the version that introduced it (rule U1).
 //! "Formats" in `CONTRIBUTING.md` says how.
 //!
 //! The test also fails for a new message variant until `tests/samples.rs` has a sample of it.
@@ -43,7 +43,6 @@ use crate::{
     message::Message,
     record::Record,
     requests::request::{Request, Response},
-    ring::view::View,
     versions::context::CorruptContext,
     wire_version::{BASE_VERSION, Formats},
 };
@@ -138,19 +137,6 @@ pub fn encode_member_message(message: &Stamped) -> Vec<u8> {
 /// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_member_message(bytes: &[u8]) -> Result<Stamped, DecodeError> {
     decode("member message", bytes)
-}
-
-/// Encodes a view with its layouts.
-pub fn encode_view(view: &View) -> Vec<u8> {
-    encode(0, view)
-}
-
-/// Decodes the output of [`encode_view`].
-///
-/// # Errors
-/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
-pub fn decode_view(bytes: &[u8]) -> Result<View, DecodeError> {
-    decode("view", bytes)
 }
 
 /// Encodes the durable state of membership.

@@ -51,13 +51,9 @@ fn coordinate(view: &Arc<View>, request: Request) -> Vec<Sent> {
     let mut effects = Effects::new();
     let request = Input::Request { number: 1, request };
     start(1, view, &mut disk).step(&mut disk, request, &mut effects);
-    let sent = effects.into_iter().filter_map(|effect| match effect {
-        Effect::Send { to, message } => Some(Sent { to, message }),
-        Effect::Reply { .. }
-        | Effect::Sync(_)
-        | Effect::SetTimer { .. }
-        | Effect::CancelTimer(_)
-        | Effect::Report(_) => None,
+    let sent = effects.into_iter().filter_map(|effect| {
+        let Effect::Send { to, message } = effect else { return None };
+        Some(Sent { to, message })
     });
     sent.collect()
 }

@@ -178,13 +178,9 @@ impl Probes {
 
     /// Returns the other nodes that wait for a cluster.
     pub(super) fn waiting(&self) -> impl Iterator<Item = &WaitingNode> {
-        self.0.iter().filter_map(|(_, result)| match result {
-            ProbeResult::Waiting(node) => Some(&**node),
-            ProbeResult::Cluster(..)
-            | ProbeResult::Itself
-            | ProbeResult::Refused(_)
-            | ProbeResult::Failed(_)
-            | ProbeResult::Silent(_) => None,
+        self.0.iter().filter_map(|(_, result)| {
+            let ProbeResult::Waiting(node) = result else { return None };
+            Some(&**node)
         })
     }
 

@@ -16,7 +16,7 @@ use std::{env, fs};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{member_samples, samples};
+use super::{decode_view, encode_view, member_samples, samples};
 use crate::{client::cart::Session, format::*, message::Body, requests::request::Response};
 
 pub(super) struct Sample {

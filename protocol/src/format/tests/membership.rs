@@ -9,6 +9,7 @@ use core::fmt::Debug;
 use proptest::prelude::*;
 
 use super::{
+    decode_view, encode_view,
     golden::{self, Sample},
     member_samples as samples,
 };

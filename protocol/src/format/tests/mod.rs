@@ -22,7 +22,10 @@ use crate::{
     key::{Key, Partition, RecordKey},
     merkle::{Branch, MAX_DEPTH, Sum},
     message::{Body, DeltaBody},
-    ring::reap_page::{ReapScope, Reapable},
+    ring::{
+        reap_page::{ReapScope, Reapable},
+        view::View,
+    },
     versions::{delta::Delta, vector_clock::VersionVector},
 };
 
@@ -73,6 +76,14 @@ impl<T: Debug + PartialEq> Codec<T> {
         prop_assert!(is_refused, "a trailing byte is accepted");
         Ok(())
     }
+}
+
+fn encode_view(view: &View) -> Vec<u8> {
+    encode(0, view)
+}
+
+fn decode_view(bytes: &[u8]) -> Result<View, DecodeError> {
+    decode("view", bytes)
 }
 
 fn encode_version_vector(seen: &VersionVector) -> Vec<u8> {

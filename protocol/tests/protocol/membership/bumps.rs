@@ -41,35 +41,20 @@ fn report_corruption(node: &mut Membership, shard: u16, view: ViewId) -> Vec<Mem
 
 /// Extracts the state and the token of each `Save` effect.
 pub(crate) fn saves(effects: &[MemberEffect]) -> Vec<(Arc<PersistentState>, MemberSyncToken)> {
-    let save = |effect: &MemberEffect| match effect {
-        MemberEffect::Save { saved, token } => Some((saved.clone(), token.clone())),
-        MemberEffect::Send { .. }
-        | MemberEffect::View(_)
-        | MemberEffect::Suspect { .. }
-        | MemberEffect::Addresses
-        | MemberEffect::Displaced(_)
-        | MemberEffect::Disagrees { .. }
-        | MemberEffect::ReadClock { .. }
-        | MemberEffect::SetTimer { .. }
-        | MemberEffect::Choose { .. } => None,
+    let save = |effect: &MemberEffect| {
+        let MemberEffect::Save { saved, token } = effect else { return None };
+        Some((saved.clone(), token.clone()))
     };
     effects.iter().filter_map(save).collect()
 }
 
 /// Extracts the recipient and the view id of each `View` message.
 pub(crate) fn sent_views(effects: &[MemberEffect]) -> Vec<(u64, ViewId)> {
-    let view_to = |effect: &MemberEffect| match effect {
-        MemberEffect::Send { to, message: MemberMessage::View(view) } => Some((to.0, view.id())),
-        MemberEffect::Send { .. }
-        | MemberEffect::Save { .. }
-        | MemberEffect::View(_)
-        | MemberEffect::Suspect { .. }
-        | MemberEffect::Addresses
-        | MemberEffect::Displaced(_)
-        | MemberEffect::Disagrees { .. }
-        | MemberEffect::ReadClock { .. }
-        | MemberEffect::SetTimer { .. }
-        | MemberEffect::Choose { .. } => None,
+    let view_to = |effect: &MemberEffect| {
+        let MemberEffect::Send { to, message: MemberMessage::View(view) } = effect else {
+            return None;
+        };
+        Some((to.0, view.id()))
     };
     effects.iter().filter_map(view_to).collect()
 }

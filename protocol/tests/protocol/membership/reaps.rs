@@ -79,17 +79,9 @@ fn request_round(
 
 /// Extracts the view that is installed in the shards.
 fn installed_view(effects: &[MemberEffect]) -> Option<Arc<View>> {
-    effects.iter().find_map(|effect| match effect {
-        MemberEffect::View(view) => Some(view.clone()),
-        MemberEffect::Send { .. }
-        | MemberEffect::Save { .. }
-        | MemberEffect::Suspect { .. }
-        | MemberEffect::Addresses
-        | MemberEffect::Displaced(_)
-        | MemberEffect::Disagrees { .. }
-        | MemberEffect::SetTimer { .. }
-        | MemberEffect::ReadClock { .. }
-        | MemberEffect::Choose { .. } => None,
+    effects.iter().find_map(|effect| {
+        let MemberEffect::View(view) = effect else { return None };
+        Some(view.clone())
     })
 }
 
