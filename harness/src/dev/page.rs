@@ -319,6 +319,7 @@ async fn ask(
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_client::ports::reserve;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -345,14 +346,12 @@ mod tests {
     #[tokio::test]
     async fn actions_are_applied_and_other_requests_are_forwarded() {
         let listen = || TcpListener::bind("127.0.0.1:0");
-        let dead = listen().await;
         let node = listen().await;
         let page = listen().await;
         let node = node.expect("a port");
         let page = page.expect("a port");
         let address = |listener: &TcpListener| listener.local_addr().expect("it is bound");
-        // Nobody listens there once the listener is gone.
-        let gone = dead.map(|dead| address(&dead)).expect("a port");
+        let (gone, _reservation) = reserve().expect("a port");
         let there = address(&node);
         let at = address(&page);
         let nodes = [(NodeNumber(0), gone), (NodeNumber(1), there)];
