@@ -346,10 +346,8 @@ mod tests {
     #[tokio::test]
     async fn actions_are_applied_and_other_requests_are_forwarded() {
         let listen = || TcpListener::bind("127.0.0.1:0");
-        let node = listen().await;
-        let page = listen().await;
-        let node = node.expect("a port");
-        let page = page.expect("a port");
+        let node = listen().await.expect("a port");
+        let page = listen().await.expect("a port");
         let address = |listener: &TcpListener| listener.local_addr().expect("it is bound");
         let (gone, _reservation) = reserve().expect("a port");
         let there = address(&node);

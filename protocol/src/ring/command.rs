@@ -122,7 +122,21 @@ impl Command {
 
     /// The node that a `Remove` or `Replace` command removes.
     pub(crate) fn dead_node(&self) -> Option<NodeId> {
-        if let Self::Remove(old) | Self::Replace { old, .. } = self { Some(*old) } else { None }
+        match self {
+            Self::Remove(old) | Self::Replace { old, .. } => Some(*old),
+            Self::Join(_)
+            | Self::Leave(_)
+            | Self::Forget(_)
+            | Self::Weight(..)
+            | Self::Zone(..)
+            | Self::Address(..)
+            | Self::BucketCreate(_)
+            | Self::Upgrade(_)
+            | Self::BucketSet { .. }
+            | Self::BucketRestore { .. }
+            | Self::BucketExpiry { .. }
+            | Self::BucketSpread { .. } => None,
+        }
     }
 
     /// The nodes that the command refers to, at most two.
