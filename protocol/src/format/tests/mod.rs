@@ -22,11 +22,9 @@ use crate::{
     key::{Key, Partition, RecordKey},
     merkle::{Branch, MAX_DEPTH, Sum},
     message::{Body, DeltaBody},
-    ring::{
-        reap_page::{ReapScope, Reapable},
-        view::View,
-    },
+    ring::reap_page::{ReapScope, Reapable},
     versions::{delta::Delta, vector_clock::VersionVector},
+    view::View,
 };
 
 /// An encoder and its decoder.
