@@ -51,6 +51,25 @@ impl<'a> GivenSchedule<'a> {
 }
 
 #[test]
+fn fault_of_no_length_ends_at_once_and_delay_of_no_length_does_not_count() {
+    let store = tempfile::tempdir().expect("a directory");
+    let run = |faults| {
+        let schedule = GivenSchedule::new(faults).write(store.path());
+        campaign(store.path(), &["--on", "simulator", "--rate", "20", "--schedule", &schedule])
+    };
+
+    let kill = |node| (1_000, 0, json!({ "kind": "kill", "node": node }));
+    let kills = ["n1", "n2", "n3", "n4", "n5"].map(kill);
+    let (code, results, said) = run(&kills);
+    assert_eq!((code, &results["faults"]["kill"]), (0, &json!(5)), "{said}");
+    assert!(results["acknowledged-count"].as_u64() > Some(100), "{said}");
+
+    let slow = [(1_000, 1_000, json!({ "kind": "slow", "delay_ms": 0, "links": [["n1", "n2"]] }))];
+    let (code, _, said) = run(&slow);
+    assert!(code == 2 && said.contains("slow was asked for and never acted"), "{said}");
+}
+
+#[test]
 #[ignore = "slow: runs a live campaign"]
 fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
     let store = tempfile::tempdir().expect("a directory");

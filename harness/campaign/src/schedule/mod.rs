@@ -106,7 +106,7 @@ fn one() -> usize {
 pub struct Planned {
     /// The start time, in milliseconds since the workload started.
     pub at_ms: u64,
-    /// The duration, in milliseconds.
+    /// The duration, in milliseconds. 0 acts as 1.
     pub for_ms: u64,
     /// The fault.
     pub fault: Fault,
@@ -319,7 +319,8 @@ impl Schedule {
     pub fn acts(&self) -> Vec<TimedAct> {
         let faults = self.faults.iter().enumerate().flat_map(|(index, planned)| {
             let begin = planned.at_ms;
-            let end = planned.at_ms.saturating_add(planned.for_ms);
+            // An end sorts before a simultaneous beginning, so it must come later than its own.
+            let end = planned.at_ms.saturating_add(planned.for_ms.max(1));
             [(begin, Act::Begin(index)), (end, Act::End(index))]
         });
         let quiet = self.quiet_at_ms.iter().map(|at_ms| (*at_ms, Act::Quiet));

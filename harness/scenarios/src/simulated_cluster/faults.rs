@@ -40,7 +40,6 @@ impl SimulatedCluster {
             Fault::Kill(_)
             | Fault::Pause(_)
             | Fault::Partition(_)
-            | Fault::Slow(_)
             | Fault::Loss(_)
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
@@ -50,6 +49,9 @@ impl SimulatedCluster {
             | Fault::Power(_)
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
+            Fault::Slow(slow) => {
+                return changed && (slow.delay_ms > 0 || slow.bytes_per_s.is_some());
+            }
             Fault::Command(_) => return false,
             // The executor sends the additions.
             Fault::Overload(_) => {}
