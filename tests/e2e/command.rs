@@ -219,6 +219,25 @@ fn a_build_without_mutants_says_how_to_get_them() {
 }
 
 #[test]
+fn name_of_both_a_file_and_a_built_in_preset_or_subject_is_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let model = |subcommand, name| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+        command.args(["model", subcommand, name]).current_dir(&dir);
+        finish(&mut command, Duration::from_secs(120))
+    };
+    for (subcommand, name) in [("show", "hints"), ("explore", "hints"), ("check", "fault-pairs")] {
+        std::fs::write(dir.path().join(name), "why: Mine.\nclient: put at n1\n").expect("a file");
+        let (code, said) = model(subcommand, name);
+        assert!(code == 254 && said.contains(&format!("write ./{name}")), "{said}");
+    }
+    assert!(model("show", "./hints").1.contains("why: Mine."));
+
+    std::fs::create_dir(dir.path().join("siblings")).expect("a directory");
+    assert_eq!(model("show", "siblings").0, 0);
+}
+
+#[test]
 fn a_store_is_formatted_once_and_never_over_something_else() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("n1");

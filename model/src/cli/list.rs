@@ -38,6 +38,7 @@ pub struct ListArgs {
   cartwheel model show default-cart > my.preset")]
 pub struct ShowArgs {
     /// A preset name or file
+    #[arg(value_parser = super::name_or_file)]
     pub preset: String,
 }
 
