@@ -48,6 +48,7 @@ name = "toy"
 nodes = 3
 operations = ["add", "read"]
 may_lose_disks = 1
+logs = ["pid"]
 start = 'echo $$ | tee pid >>$TARGET_DIR/pids; exec sleep 600'
 rejoin = """
 [ -f tried ] || { touch tried; exit 1; }
@@ -221,6 +222,12 @@ fn set_on_two_disks_survives_wipes_and_claims_nothing_about_removals() {
     assert!(said.contains("1 command, 2 wipe") && !said.contains("restarted"), "{said}");
     assert!(!said.contains("✓ no removed item"), "{said}");
     assert!(dir.path().join("healed-n3").exists());
+
+    // The directory was emptied for the proof that it has the data, and then by the wipe.
+    let logs = dir.path().join("store/latest/nodes");
+    let pids = ["n1-emptied-1/pid", "n1-emptied-2/pid", "n1-pid"]
+        .map(|name| fs::read_to_string(logs.join(name)).expect(name));
+    assert!(pids[0] != pids[1] && pids[1] != pids[2], "{pids:?}");
 }
 
 #[test]
@@ -278,6 +285,17 @@ fn verdict_is_unknown_if_the_store_does_not_start_on_emptied_directories() {
     let start = "mkdir $TARGET_DIR/once-$NODE_NAME";
     let Some((code, said)) = wipe_registers(dir.path(), start) else { return };
     assert!(code == 2 && said.contains("cannot prove that wipe would affect"), "{said}");
+}
+
+#[test]
+fn partition_of_nodes_that_exchange_no_packets_is_explained() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let flags = "--time-limit 4s --nemesis partition --fault-every 1s";
+    let Some((code, said)) = campaign_with(dir.path(), REGISTERS, flags) else { return };
+    assert!(
+        code == 2 && said.contains("matched no packet") && !said.contains("another seed"),
+        "{said}"
+    );
 }
 
 #[test]

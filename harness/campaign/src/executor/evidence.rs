@@ -45,6 +45,10 @@ pub(super) fn missing_evidence(plan: &CampaignPlan, run: &Run) -> Vec<String> {
                  --time-limit or lower --fault-every",
                 plan.time_limit.as_secs()
             ),
+            Some(_) if run.faults.contains_key(name) => format!(
+                "{name} was asked for and never acted: its rules matched no packet; check that \
+                 there is traffic between the addresses of the nodes, or raise --fault-for"
+            ),
             Some(count) => format!(
                 "{name} was asked for and never acted: it was planned {count} times, and each time \
                  its preconditions were not met; try another seed or a longer --time-limit"

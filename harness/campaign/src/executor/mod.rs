@@ -96,7 +96,8 @@ enum Clients<'a> {
 /// The executor's observations from one campaign.
 #[derive(Debug)]
 pub struct Run {
-    /// The number of faults that took effect, by nemesis name.
+    /// The number of faults that took effect, by nemesis name. It is 0, rather than missing, if
+    /// faults began but their rules matched no packet.
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of completed membership changes, by name.
     pub completed: BTreeMap<&'static str, u64>,
