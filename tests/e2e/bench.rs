@@ -74,11 +74,16 @@ fn http_api_is_compared_with_the_client_library() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_of_a_running_cluster_are_not_overwritten() {
+async fn running_cluster_gets_new_values_each_time_and_keeps_its_own_keys() {
     let cluster = TestCluster::start(2).await;
     let node = cluster.nodes.addresses()[0].to_string();
     cluster.run("put key-0 precious --bucket logins");
-    bench(&["--against", &node, "--bucket", "logins", "--operation", "get", "--time-limit", "1s"]);
+    let flags = format!("--against {node} --bucket logins --operation get --time-limit 1s");
+    let values = [(); 2].map(|()| {
+        bench(&Vec::from_iter(flags.split(' ').chain(["--warm-up", "0s"])));
+        cluster.run("get cartwheel-bench-0 --bucket logins --raw")
+    });
+    assert_ne!(values[0], values[1], "a repeated value is cheaper to store");
     assert_eq!(cluster.run("get key-0 --bucket logins --raw"), "precious");
 }
 

@@ -55,7 +55,7 @@ impl HttpApi {
         let put = |context: Option<String>| {
             let context = context.map(|context| format!("context={context}"));
             let request = Request::put(with_query(&register, workload, &[&w, &context]));
-            self.send(request, workload.value(number))
+            self.send(request, workload.value())
         };
 
         match operation {

@@ -82,14 +82,14 @@ impl<'a> Requests<'a> {
         Box::pin(self.operate(operation, self.workload.keys - 1, 0))
     }
 
-    /// Performs one operation on a key. `number` determines the value, or over HTTP the node.
+    /// Performs one operation on a key. Over HTTP, `number` determines the node.
     pub(super) async fn operate(&self, operation: Operation, key: u64, number: u64) -> Outcome {
         let workload = &self.workload;
         let replaces = operation == Operation::CartAdd && workload.skew > 0.0;
         let replacement = replaces.then(|| self.hot_carts.borrow_mut().next(key));
         let name = self.hot_carts.borrow().readable(key);
         let done = match (self.api, replacement) {
-            (Api::Client(client), None) => workload.call(client, operation, name, number).await,
+            (Api::Client(client), None) => workload.call(client, operation, name).await,
             (Api::Client(client), Some(change)) => workload.replace(client, change).await,
             (Api::Http(http), None) => http.operate(workload, operation, name, number).await,
             (Api::Http(http), Some(change)) => http.replace(workload, number, change).await,

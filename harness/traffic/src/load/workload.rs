@@ -93,7 +93,6 @@ impl Workload<'_> {
         client: &LazyClient,
         operation: Operation,
         key: u64,
-        number: u64,
     ) -> anyhow::Result<()> {
         let client = client.connect().await?;
         let key = self.name(key);
@@ -101,7 +100,7 @@ impl Workload<'_> {
 
         match operation {
             Operation::Put => {
-                client.put(key, None, self.value(number).as_bytes(), &options).await?;
+                client.put(key, None, self.value().as_bytes(), &options).await?;
             }
             Operation::Get if client.bucket(&options).await?.kind == Kind::Cart => {
                 let cart = client.cart_with(key, options).show().await?;
@@ -114,9 +113,7 @@ impl Workload<'_> {
             Operation::Update => {
                 let found = client.get(&key, &options).await?;
                 ensure!(!found.values.is_empty(), NOT_FOUND);
-                client
-                    .put(key, Some(&found.context), self.value(number).as_bytes(), &options)
-                    .await?;
+                client.put(key, Some(&found.context), self.value().as_bytes(), &options).await?;
             }
             Operation::CartAdd => {
                 client.cart_with(key, options).add(SKU, 1).await?;
@@ -145,10 +142,10 @@ impl Workload<'_> {
         format!("{}-{key}", self.prefix)
     }
 
-    /// Returns a value that differs from the previous one throughout, because a node does not
-    /// rewrite the unchanged chunks of a large value.
-    pub(super) fn value(&self, number: u64) -> String {
-        let word = format!("{number:016x}");
+    /// Returns a value that differs throughout from earlier ones, also from those of a run with the
+    /// same seed, because a node does not rewrite the unchanged chunks of a large value.
+    pub(super) fn value(&self) -> String {
+        let word = format!("{:016x}", rand::random::<u64>());
         let mut value = word.repeat(self.value_bytes.div_ceil(word.len()));
         value.truncate(self.value_bytes);
         value
