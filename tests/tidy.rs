@@ -422,6 +422,19 @@ fn check_debug_assertions_are_run(source: &Source) -> Vec<Complaint> {
         .collect()
 }
 
+/// The variable that makes a test rewrite its golden file, and so pass.
+const UPDATE: &str = "UPDATE_GOLDENFILES";
+
+/// As in goldenscript, no other value than 1 does that.
+fn check_only_1_updates_golden_files(source: &Source) -> Vec<Complaint> {
+    let reads = [format!("var(\"{UPDATE}\")"), format!("var_os(\"{UPDATE}\")")];
+    code_lines(source)
+        .into_iter()
+        .filter(|(_, line)| reads.iter().any(|it| line.contains(it)) && !line.contains("== \"1\""))
+        .map(|(number, _)| format!("{}:{number}: compare {UPDATE} with \"1\"", source.path))
+        .collect()
+}
+
 /// The public workflows list stages by name, so each must list every stage of its script.
 fn check_stages_are_run(script: &str, workflow: &str) -> Vec<Complaint> {
     let lists = script.lines().filter(|line| line.starts_with("stages"));
@@ -544,6 +557,7 @@ fn the_tree_is_tidy() {
         complaints.extend(check_form_of_mutants(source));
         complaints.extend(check_core_links_no_std(source));
         complaints.extend(check_debug_assertions_are_run(source));
+        complaints.extend(check_only_1_updates_golden_files(source));
         complaints.extend(check_only_the_core_names_messages(source));
         complaints.extend(check_excuses_quote_guarantees(source, &guarantees));
     }
@@ -618,6 +632,12 @@ fn a_debug_assertion_that_tests_would_skip_is_found() {
     let text = "debug_assert!(a);\ndebug_assert_eq!(a, b);\ncfg!(debug_assertions);\nassert!(a);";
     assert_eq!(check_debug_assertions_are_run(&source("protocol/atomic/src/a.rs", text)).len(), 3);
     assert_eq!(check_debug_assertions_are_run(&source("protocol/src/a.rs", text)).len(), 0);
+}
+
+#[test]
+fn an_update_of_golden_files_by_any_value_is_found() {
+    let text = format!("var_os(\"{UPDATE}\").is_some()\nvar(\"{UPDATE}\").unwrap() == \"1\"");
+    assert_eq!(check_only_1_updates_golden_files(&source("a.rs", &text)).len(), 1);
 }
 
 #[test]

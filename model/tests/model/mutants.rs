@@ -44,7 +44,7 @@ fn regenerate(entry: &Caught, report: &Report) {
 
 #[test]
 fn every_mutant_is_caught_as_declared() {
-    let regenerates = std::env::var_os("UPDATE_GOLDENFILES").is_some();
+    let regenerates = std::env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1");
     let caught = |entry: &Caught| {
         let report = nearest(&entry.preset().plan, Some(entry.mutant));
         if regenerates {

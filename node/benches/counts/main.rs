@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     let rows = WORKLOADS.map(|(name, setup)| (name, measure(setup())));
     let table = table(&rows);
     print!("{table}");
-    if env::var_os("UPDATE_GOLDENFILES").is_some() {
+    if env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
         fs::write(BASELINE, table).expect("the baseline is writable");
     }
     let mut has_failed = false;

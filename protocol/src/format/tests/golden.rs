@@ -99,7 +99,7 @@ fn check_file(file: &str, samples: &[Sample]) {
     let path = format!("{}/tests/golden_bytes/{file}", env!("CARGO_MANIFEST_DIR"));
     let golden = fs::read_to_string(&path).expect("the golden file is committed");
     assert_kept(&golden, &text);
-    if env::var_os("UPDATE_GOLDENFILES").is_some() {
+    if env::var("UPDATE_GOLDENFILES").is_ok_and(|value| value == "1") {
         fs::write(&path, &text).expect("the golden file is writable");
     } else {
         assert!(text == golden, "{file} lacks a sample or a comment: set UPDATE_GOLDENFILES=1");
