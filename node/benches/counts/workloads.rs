@@ -25,11 +25,12 @@ pub(crate) type Workload = (&'static str, fn() -> Run);
 /// Encodes a request, and so chooses between a sloppy and a strict quorum.
 type Encode = fn(Key, Operation) -> Vec<u8>;
 
-pub(crate) const WORKLOADS: [Workload; 8] = [
+pub(crate) const WORKLOADS: [Workload; 9] = [
     ("put", || puts(encode, |_| {})),
     ("strict-put", || puts(encode_strict, |_| {})),
-    ("get", || gets(encode)),
-    ("strict-get", || gets(encode_strict)),
+    ("get", || gets(encode, 0)),
+    ("strict-get", || gets(encode_strict, 0)),
+    ("get-absent", || gets(encode, REQUESTS)),
     ("add-to-new-cart", || additions(0, 0, 1)),
     ("add-to-typical-cart", || additions(50, 50, 13)),
     ("add-to-old-cart", || additions(0, 2_048, 40)),
@@ -57,9 +58,11 @@ pub(crate) fn puts(encode: Encode, before_each: fn(&mut Cluster)) -> Run {
     one_by_one(cluster, requests, before_each)
 }
 
-/// Reads registers. That includes the responses that reach the coordinator after its reply.
-fn gets(encode: Encode) -> Run {
-    let requests = (0..REQUESTS).map(|number| encode(register(number), Operation::Get)).collect();
+/// Reads registers from number `first` on; those below [`REQUESTS`] exist. That includes the
+/// responses that reach the coordinator after its reply.
+fn gets(encode: Encode, first: usize) -> Run {
+    let get = |number| encode(register(first + number), Operation::Get);
+    let requests = (0..REQUESTS).map(get).collect();
     one_by_one(with_registers(REQUESTS), requests, |_| {})
 }
 
