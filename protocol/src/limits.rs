@@ -24,3 +24,5 @@ pub const MAX_ID_LEAD_MS: u64 = 3_600_000;
 /// How far the id of a new addition may be behind the cluster's time, in milliseconds, if its cart
 /// is full of cancelled ids from the future (C1). It allows for a slow request and a slow clock.
 pub const MAX_ID_LAG_MS: u64 = 10_000;
+/// The bandwidth of the slowest supported link, in bytes per second.
+pub const MIN_BYTES_PER_S: u32 = 128 << 10;

@@ -8,6 +8,8 @@ use core::fmt;
 pub const BASE_VERSION: u8 = 3;
 /// The version that introduced digest reads.
 pub(crate) const DIGEST_READ_VERSION: u8 = 5;
+/// The version that introduced the upload of a request that is longer than an RPC frame.
+pub const UPLOAD_VERSION: u8 = 6;
 
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -29,8 +31,8 @@ pub struct DisjointFormats {
 
 impl Formats {
     /// The versions that this build supports, on the wire and on disk. Version 4 changes only how a
-    /// node stores large carts, and version 5 adds the messages of digest reads.
-    pub const SUPPORTED: Self = Self { oldest: 3, newest: 5 };
+    /// node stores large carts, version 5 adds the messages of digest reads, and version 6 uploads.
+    pub const SUPPORTED: Self = Self { oldest: 3, newest: 6 };
 
     /// Returns the highest format in both ranges.
     ///

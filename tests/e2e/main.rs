@@ -29,6 +29,7 @@ mod large_objects;
 mod layouts;
 mod listing;
 mod logs;
+mod long_carts;
 mod members;
 mod monitors;
 mod quorums;

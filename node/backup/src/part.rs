@@ -9,7 +9,7 @@
 
 use std::{
     fs::File,
-    io::{BufReader, BufWriter, Read, Write},
+    io::{self, BufReader, BufWriter, Read, Write},
     path::{Path, PathBuf},
 };
 
@@ -123,7 +123,8 @@ impl PartWriter {
     fn write_frame(&mut self, content: &[u8]) -> Result<(), BackupError> {
         let sum = xxh3_64_with_seed(content, self.frames);
         self.frames += 1;
-        self.write(&(content.len() as u32).to_le_bytes())?;
+        let length = u32::try_from(content.len()).map_err(io::Error::other);
+        self.write(&length.map_err(io_error(&self.path))?.to_le_bytes())?;
         self.write(content)?;
         self.write(&sum.to_le_bytes())
     }

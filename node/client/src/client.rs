@@ -369,9 +369,10 @@ impl Client {
         options: &Options,
     ) -> BoxFuture<'_, OperationResult> {
         self.routes.maybe_refresh(DIRECTORY_MAX_AGE);
+        let transfer_time = request.operation.transfer_time();
         let policy = Policy {
-            timeout: options.timeout,
-            hedge_delay: self.config.hedge_delay,
+            timeout: options.timeout.saturating_add(transfer_time),
+            hedge_delay: self.config.hedge_delay.saturating_add(transfer_time),
             grace: self.config.grace,
             is_single: matches!(options.target, Target::Only(_)),
         };

@@ -14,11 +14,11 @@ use cartwheel_protocol::{
     request::{Operation, Refusal, Request, Response},
     requests::check_addition,
     ring::Staged,
-    wire_version::Formats,
+    wire_version::{Formats, UPLOAD_VERSION},
 };
 pub use cartwheel_rpc::connect::ConnectionError;
 use cartwheel_rpc::{
-    codec::{Bytes, Frames, MAX_FRAME, Received},
+    codec::{Bytes, EncodedResponse, Frames, MAX_FRAME, MAX_RESPONSE, Received},
     connect::timed_dial,
     handshake::{Hello, Kind, Welcome},
     members::Changes,
@@ -32,7 +32,7 @@ use tarpc::{
     client::{self, RpcError},
     context,
 };
-use tokio::task::JoinHandle;
+use tokio::{sync::Mutex, task::JoinHandle};
 
 use crate::{
     copies::{CopyError, CopyPage, CopyQuery},
@@ -40,6 +40,11 @@ use crate::{
     reaping::{ReapError, ReapSeen},
     service::{Clocks, Directory, RequestError, Status},
 };
+
+/// The longest encoded request that fits into a frame, beside the envelope of its call.
+const MAX_FRAMED_REQUEST: usize = MAX_FRAME - 64;
+/// The size of the parts in which a longer request is uploaded.
+const PART_BYTES: usize = 4 << 20;
 
 /// Options for opening connections to nodes.
 #[derive(Clone, Debug)]
@@ -135,6 +140,8 @@ pub struct Connection {
     /// The duration of the handshake.
     pub(crate) round_trip: Duration,
     received: Received,
+    /// Held by the request that is being uploaded, because the node keeps only one.
+    uploading: Mutex<()>,
     dispatching: JoinHandle<()>,
     /// Ends when the connection is outdated.
     watching: JoinHandle<()>,
@@ -190,7 +197,16 @@ impl Connection {
                     _ = distrusted => {}
                 }
             });
-            Ok(Self { api: client, welcome, round_trip, received, dispatching, watching })
+            let uploading = Mutex::new(());
+            Ok(Self {
+                api: client,
+                welcome,
+                round_trip,
+                received,
+                uploading,
+                dispatching,
+                watching,
+            })
         })
     }
 
@@ -227,10 +243,15 @@ impl Connection {
             return Attempt::NotSent("the connection is closed".into());
         }
         let bytes = format::encode_request(request);
-        if bytes.len() + 64 > MAX_FRAME {
+        let is_restore = matches!(request.operation, Operation::Restore { .. });
+        let answered = if bytes.len() <= MAX_FRAMED_REQUEST {
+            call_within(timeout, |context| self.api.request(context, Bytes(bytes))).await
+        } else if is_restore && bytes.len() <= self.max_restore_bytes() {
+            call_within(timeout, |context| Box::pin(self.upload(context, bytes))).await
+        } else {
             return Attempt::Answered(Response::Refused(too_long(request)));
-        }
-        match call_within(timeout, |context| self.api.request(context, Bytes(bytes))).await {
+        };
+        match answered {
             Ok(Ok(answer)) => match format::decode_response(&answer.bytes) {
                 Ok(response) => Attempt::Answered(response),
                 Err(error) => Attempt::Silent(format!("cannot decode the response: {error}")),
@@ -244,6 +265,28 @@ impl Connection {
                 Attempt::Silent(lost.to_string())
             }
         }
+    }
+
+    /// Returns the size of the longest encoded restore request that the node takes.
+    #[doc(hidden)]
+    pub fn max_restore_bytes(&self) -> usize {
+        if self.welcome.format >= UPLOAD_VERSION { MAX_RESPONSE } else { MAX_FRAMED_REQUEST }
+    }
+
+    /// Uploads an encoded request in parts, and executes it.
+    async fn upload(
+        &self,
+        context: context::Context,
+        request: Vec<u8>,
+    ) -> Result<Result<EncodedResponse, RequestError>, RpcError> {
+        let _turn = self.uploading.lock().await;
+        for (number, part) in request.chunks(PART_BYTES).enumerate() {
+            let offset = (number * PART_BYTES) as u32;
+            if let Err(rejected) = self.api.upload(context, offset, Bytes(part.into())).await? {
+                return Ok(Err(rejected));
+            }
+        }
+        self.api.request_uploaded(context).await
     }
 
     /// Returns the node's current layout, or `None` if it does not have one yet.
@@ -413,8 +456,8 @@ fn too_long(request: &Request) -> Refusal {
                 named: cancel.len(),
                 bound: cartwheel_protocol::bucket::Bucket::CANCELLED_BOUND as usize,
             }),
-        // Only a context can be that long: it names more writes than any key has seen.
         Operation::Restore { .. } => Refusal::ValueTooLong(format::request_size_hint(request)),
+        // Only a context can be that long: it names more writes than any key has seen.
         Operation::Get | Operation::GetLocal | Operation::AcceptLoss | Operation::Delete { .. } => {
             Refusal::ForeignContext
         }

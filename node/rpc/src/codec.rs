@@ -24,11 +24,12 @@ use tokio_util::codec::{Decoder, Encoder, Framed};
 use crate::stream::Stream;
 
 /// The maximum frame size that a node accepts. Peers split larger messages into
-/// [`crate::service::Chunk`]s.
+/// [`crate::service::Chunk`]s, and a restore [uploads](crate::service::ClientApi::upload) a larger
+/// request in parts.
 pub const MAX_FRAME: usize = 16 << 20;
 
-/// The maximum response size that a client accepts. A read returns the merge of all writes, so only
-/// the length prefix limits it.
+/// The maximum size of a response, and of an uploaded request. Either can carry the merge of all
+/// writes to a key, so only the length prefix limits it.
 pub const MAX_RESPONSE: usize = u32::MAX as usize;
 
 /// The size of a frame's length prefix, in bytes.

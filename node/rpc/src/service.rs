@@ -62,6 +62,12 @@ pub trait ClientApi {
     async fn barrier(request: Option<PassScope>) -> Vec<BarrierStatus>;
     /// Measures the node's free space and live data, or returns why it cannot.
     async fn disk() -> Result<DiskReport, DiskError>;
+    /// Receives the part at `offset` of an encoded [`Request`] that is longer than a frame, and
+    /// discards what this connection has uploaded beyond that offset. It needs wire version 6 and
+    /// an admin certificate.
+    async fn upload(offset: u32, part: Bytes) -> Result<(), RequestError>;
+    /// Executes the request that this connection has uploaded, like `request`.
+    async fn request_uploaded() -> Result<EncodedResponse, RequestError>;
 }
 
 /// A node's clocks, as times since the Unix epoch.

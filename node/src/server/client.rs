@@ -55,7 +55,7 @@ use super::{
     refusals::Sender,
     responses::{Counted, Responses},
     slow_readers,
-    uploads::Uploads,
+    uploads::{LongRequest, Uploads},
 };
 use crate::{shard::Reply, sync::lend};
 
@@ -74,6 +74,7 @@ pub(super) async fn serve<S: NodeService>(
         stages,
         service,
         barrier_pace: Pace::default(),
+        upload: parking_lot::Mutex::default(),
         is_distrusted: AtomicBool::new(false),
         is_closing: AtomicBool::new(false),
     };
@@ -149,6 +150,7 @@ struct ClientLink<S> {
     stages: watch::Receiver<Stage>,
     service: Arc<S>,
     barrier_pace: Pace,
+    upload: parking_lot::Mutex<LongRequest>,
     /// Whether the caller's certificate is refused by now, and with it every new call.
     is_distrusted: AtomicBool,
     /// Whether the connection ends once all responses are written.
@@ -232,7 +234,7 @@ impl<S: NodeService> ClientLink<S> {
     }
 
     /// Decodes a request, and counts it as in flight until the permit is dropped.
-    fn admit(&self, bytes: &[u8]) -> Result<(Request, OwnedSemaphorePermit), RequestError> {
+    fn admit(&self, bytes: Bytes) -> Result<(Request, OwnedSemaphorePermit), RequestError> {
         if *self.stages.borrow() != Stage::Open {
             return Err(RequestError::ShuttingDown);
         }
@@ -240,7 +242,7 @@ impl<S: NodeService> ClientLink<S> {
             return Err(why);
         }
         let permit = self.common.admit_request()?;
-        let mut request = format::decode_request(bytes).map_err(|error| {
+        let mut request = format::decode_request(&bytes.0).map_err(|error| {
             if error == DecodeError::CorruptContext {
                 return RequestError::CorruptContext;
             }
@@ -251,7 +253,7 @@ impl<S: NodeService> ClientLink<S> {
             return Err(RequestError::Forbidden);
         }
         let max_ms = u32::try_from(self.common.limits.request.as_millis()).unwrap_or(u32::MAX);
-        request.timeout_ms = request.timeout_ms.min(max_ms);
+        request.timeout_ms = request.timeout_ms_within(max_ms);
         Ok((request, permit))
     }
 }
@@ -261,11 +263,23 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
     async fn request(self, _: Context, request: Bytes) -> Result<EncodedResponse, RequestError> {
         // This future is dropped if the client cancels, for example because another node was
         // faster.
-        let result = match self.admit(&request.0) {
+        let result = match self.admit(request) {
             Ok((request, _permit)) => Ok(self.service.handle(request).await),
             Err(rejected) => Err(rejected),
         };
         blame_stalled_disk(result, || self.service.commit_age()).map(encode_reply)
+    }
+
+    async fn upload(self, _: Context, offset: u32, part: Bytes) -> Result<(), RequestError> {
+        if !self.caller.is_operator() {
+            return Err(RequestError::Forbidden);
+        }
+        self.upload.lock().receive(offset as usize, &part.0, self.service.memory())
+    }
+
+    async fn request_uploaded(self, context: Context) -> Result<EncodedResponse, RequestError> {
+        let request = self.upload.lock().take();
+        self.request(context, request).boxed().await
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {

@@ -43,7 +43,9 @@ pub(super) struct Counted {
 impl Counted {
     /// Reserves the memory of a response. A large page that does not fit is refused as busy.
     pub(super) fn new(mut response: ClientApiResponse, memory: &Memory) -> Self {
-        if let ClientApiResponse::Request(Ok(reply)) = &mut response {
+        if let ClientApiResponse::Request(Ok(reply))
+        | ClientApiResponse::RequestUploaded(Ok(reply)) = &mut response
+        {
             // Its shard has reserved the memory.
             let keeper = reply.keeper.take();
             return Self { response, keeper };

@@ -13,9 +13,10 @@ use std::{
 use cartwheel_client::{Attempt, ConnectOptions, Connection};
 use cartwheel_protocol::wire_version::Formats;
 use cartwheel_rpc::{
+    codec::{Bytes, Frames},
     connect::dial,
-    handshake::Hello,
-    service::RequestError,
+    handshake::{Hello, Kind},
+    service::{ClientApiClient, RequestError},
     tls::{Role, Tls},
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -144,6 +145,21 @@ async fn wildcard_grants_no_role_to_a_dialler_or_to_a_server() {
         let error = dialled.unwrap_err().to_string();
         assert!(error.contains(why), "{error}");
     }
+}
+
+/// An upload may exceed the memory budget, so it is refused before its request can be read.
+#[tokio::test]
+async fn client_certificate_cannot_upload_a_long_request() {
+    let ca = ca("own");
+    let server = Secured::start(&Holder::new(&ca, &[NODE], &[&ca]));
+    let tls = Holder::new(&ca, &[CLIENT], &[&ca]).tls();
+    let hello = Hello { kind: Kind::Client { origin: None }, ..peer_hello() };
+    let (stream, welcome) =
+        dial(&server.address, &hello, Some(&tls), PATIENCE, PATIENCE).await.unwrap();
+    let transport = Frames::of_dialler(welcome.format).over(stream);
+    let client = ClientApiClient::new(tarpc::client::Config::default(), transport).spawn();
+    let uploaded = client.upload(tarpc::context::current(), 0, Bytes(vec![0])).await;
+    assert_eq!(uploaded.unwrap(), Err(RequestError::Forbidden));
 }
 
 /// A bootstrap may override a seed's silence, but not its refusal.

@@ -1,4 +1,5 @@
-//! Uploads on a client connection: a large frame is read only once it has its memory (rule O4).
+//! Uploads on a client connection: a large frame is read only once it has its memory (rule O4), and
+//! a request that is longer than a frame is put together from its parts.
 
 use std::{
     io,
@@ -7,9 +8,9 @@ use std::{
 
 use bytes::BytesMut;
 use cartwheel_rpc::{
-    codec::{self, FrameError, LENGTH_BYTES, announced_length},
+    codec::{self, Bytes, FrameError, LENGTH_BYTES, MAX_RESPONSE, announced_length},
     pool::{Claim, Evicted, SMALL_BYTES, Source},
-    service::ClientApiRequest,
+    service::{ClientApiRequest, RequestError},
     stream::Stream as Socket,
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture};
@@ -61,6 +62,38 @@ enum State {
         evicted: BoxFuture<'static, Evicted>,
         _counted: Reservation,
     },
+}
+
+/// What has arrived of a request that is longer than a frame.
+#[derive(Default)]
+pub(super) struct LongRequest {
+    bytes: Vec<u8>,
+    _counted: Option<Reservation>,
+}
+
+impl LongRequest {
+    /// Stores a part, in place of everything from `offset` on.
+    pub(super) fn receive(
+        &mut self,
+        offset: usize,
+        part: &[u8],
+        memory: &Memory,
+    ) -> Result<(), RequestError> {
+        let Bytes(mut bytes) = self.take();
+        if offset > bytes.len() || part.len() > MAX_RESPONSE - offset {
+            let why = format!("a part of {} bytes at offset {offset} does not fit", part.len());
+            return Err(RequestError::Undecodable(why));
+        }
+        bytes.truncate(offset);
+        bytes.extend_from_slice(part);
+        *self = Self { _counted: Some(memory.hold(Part::Frames, bytes.len())), bytes };
+        Ok(())
+    }
+
+    /// Returns the request, and leaves nothing.
+    pub(super) fn take(&mut self) -> Bytes {
+        Bytes(std::mem::take(self).bytes)
+    }
 }
 
 impl Codec {
@@ -157,4 +190,26 @@ fn reserve_frame(buffer: &mut BytesMut, bytes: usize) {
 fn evict(why: Evicted) -> FrameError {
     counter!("cartwheel_connections_evicted_total", "port" => "rpc").increment(1);
     io::Error::other(why).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::assert_matches;
+
+    use super::*;
+
+    #[test]
+    fn long_request_replaces_an_abandoned_one_and_has_no_gaps() {
+        let memory = Memory::new(1 << 20, 0);
+        let counted = || memory.part(Part::Frames).in_use();
+        let mut request = LongRequest::default();
+        for (offset, part) in [(0, "abandoned"), (0, "two "), (4, "parts")] {
+            request.receive(offset, part.as_bytes(), &memory).expect("it leaves no gap");
+        }
+        assert_eq!(counted(), 9);
+        assert_eq!(request.take().0, b"two parts");
+        assert_eq!(counted(), 0);
+
+        assert_matches!(request.receive(1, b"gap", &memory), Err(RequestError::Undecodable(_)));
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use cartwheel_protocol::limits::MIN_BYTES_PER_S;
+
 /// Timeouts and size limits for the transport and the RPC server.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Limits {
@@ -50,7 +52,7 @@ impl Default for Limits {
             handshake: Duration::from_secs(1),
             deliver: Duration::from_secs(2),
             probe: Duration::from_secs(10),
-            min_bytes_per_s: 128 << 10,
+            min_bytes_per_s: MIN_BYTES_PER_S,
             min_backoff: Duration::from_millis(20),
             max_backoff: Duration::from_millis(500),
             queued_messages: 65_536,

@@ -164,6 +164,26 @@ fn an_object_whose_version_vector_does_not_cover_its_entries_is_refused() {
     assert!(disk.is_empty());
 }
 
+/// With a fixed limit, an object that takes longer to replicate would keep its bucket closed.
+#[test]
+fn deadline_of_a_restore_grows_with_its_object() {
+    let (mut replica, mut disk) = started(&Arc::new(View::new(Arc::new(layout([1], 1)))));
+    for (number, removals, expected_ms) in [(1, 1, 10_000), (2, 65_536, 18_000)] {
+        let cancelled = (0..removals).map(AddId).collect();
+        let object = Object::from_parts(VersionVector::default(), Vec::new(), cancelled);
+        let restore = sloppy(key("carts", "k"), Operation::Restore { restore: None, object });
+        let request = Request { timeout_ms: u32::MAX, quorum: Some(1), ..restore };
+        let effects = step(&mut replica, &mut disk, Input::Request { number, request });
+        let deadline_ms = effects.into_iter().find_map(|effect| {
+            let Effect::SetTimer { timer: Timer::Deadline(_), after_ms, .. } = effect else {
+                return None;
+            };
+            Some(after_ms)
+        });
+        assert_eq!(deadline_ms, Some(expected_ms));
+    }
+}
+
 #[test]
 fn a_late_restore_into_an_open_bucket_does_not_revive_a_reaped_addition() {
     let restore = |add_id| {

@@ -8,9 +8,7 @@
 //! already cover the new dot, and the next merge would drop an acknowledged write.
 //!
 //! The live entries therefore get new dots, with an incarnation that no node ever had. The version
-//! vector covers nothing else, so it replaces no entry that the key already has. A large object is
-//! split into chunks that each fit into a request. Each chunk has one actor: chunks may arrive in
-//! any order (V2), and every later change of a cart carries its version vector (V3).
+//! vector covers nothing else, so it replaces no entry that the key already has.
 //!
 //! The incarnation follows from the restore's id, which the layout stores. A resumed restore thus
 //! produces the same dots, and an abort can tell which dots to remove. A restore that begins after
@@ -24,9 +22,6 @@ use cartwheel_protocol::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A chunk ends when its entries take about this many bytes. A request takes 16 MiB, and one entry
-/// about 1 MiB at most.
-const CHUNK_BYTES: usize = 4 << 20;
 /// The bits of an add_id that follow the timestamp, version and variant of a UUID.
 const TAIL_MASK: u128 = (1 << 62) - 1;
 /// The distance from an add_id to its substitute. It is odd, so the steps visit every tail.
@@ -49,26 +44,14 @@ pub(crate) fn incarnation(restore: RestoreId) -> Incarnation {
     Incarnation(xxh3_64(&abort_id(restore).0.get().to_le_bytes()))
 }
 
-/// Returns the object with new dots, in chunks that merge to the whole. There is none if the object
-/// has only a version vector.
-pub(crate) fn chunks(object: &Object, incarnation: Incarnation) -> Vec<Object> {
-    let mut chunks = Vec::new();
-    let mut cancelled = object.cancelled().to_vec();
-    let mut entries = Vec::new();
-    let mut bytes = 0;
-    for (_, entry) in object.entries() {
-        let actor = Actor { incarnation, n: chunks.len() as u64 + 1 };
-        entries.push((Dot { actor, counter: entries.len() as u64 + 1 }, entry.clone()));
-        bytes += size_of(entry);
-        if bytes >= CHUNK_BYTES {
-            chunks.push(chunk(std::mem::take(&mut entries), std::mem::take(&mut cancelled)));
-            bytes = 0;
-        }
-    }
-    if !entries.is_empty() || !cancelled.is_empty() {
-        chunks.push(chunk(entries, cancelled));
-    }
-    chunks
+/// Returns the object with new dots, all of one actor.
+pub(crate) fn renamed(object: &Object, incarnation: Incarnation) -> Object {
+    let actor = Actor { incarnation, n: 1 };
+    let dots = (1..).map(|counter| Dot { actor, counter });
+    let entries: Vec<_> =
+        dots.zip(object.entries().iter().map(|(_, entry)| entry.clone())).collect();
+    let seen = VersionVector::from_dots(entries.last().map(|(dot, _)| *dot));
+    Object::from_parts(seen, entries, object.cancelled().to_vec())
 }
 
 /// Returns the object whose merge removes from `stored` what was written under `incarnation`, or
@@ -95,24 +78,6 @@ pub(crate) fn avoiding(object: &Object, cancelled: &[AddId]) -> Object {
         }
     }
     Object::from_parts(object.seen().clone(), entries, object.cancelled().to_vec())
-}
-
-fn chunk(entries: Vec<(Dot, Entry)>, cancelled: Vec<AddId>) -> Object {
-    let seen = VersionVector::from_dots(entries.iter().map(|(dot, _)| *dot));
-    Object::from_parts(seen, entries, cancelled)
-}
-
-/// About how many bytes an object takes.
-pub(crate) fn size(object: &Object) -> usize {
-    let entries = object.entries().iter().map(|(_, entry)| size_of(entry));
-    entries.sum::<usize>() + 16 * object.cancelled().len()
-}
-
-fn size_of(entry: &Entry) -> usize {
-    match entry {
-        Entry::Value(value) => 48 + value.bytes.len(),
-        Entry::Addition(added) => 48 + added.item_bytes(),
-    }
 }
 
 #[cfg(test)]

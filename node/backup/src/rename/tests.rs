@@ -14,8 +14,8 @@ fn policy(kind: Kind) -> MergePolicy {
     MergePolicy::of(&bucket)
 }
 
-fn renamed(object: &Object) -> Vec<Object> {
-    chunks(object, incarnation(restore_id("backup", 7)))
+fn restored(object: &Object) -> Object {
+    renamed(object, incarnation(restore_id("backup", 7)))
 }
 
 /// A register of which a shard of run 1 has written the third value.
@@ -35,16 +35,14 @@ fn values_after_a_put(restored: &Object) -> usize {
 #[test]
 fn a_write_of_another_shard_is_covered_by_the_old_names_and_not_by_the_new_ones() {
     assert_eq!(values_after_a_put(&colours()), 2, "the acknowledged put is lost");
-    let chunks = renamed(&colours());
-    let [restored] = &chunks[..] else { panic!("{chunks:?}") };
-    assert_eq!(values_after_a_put(restored), 3);
+    assert_eq!(values_after_a_put(&restored(&colours())), 3);
 }
 
 #[test]
 fn restarted_restore_is_idempotent() {
     let policy = policy(Kind::Register);
-    let [first] = &renamed(&colours())[..] else { panic!("one chunk") };
-    let [again] = &renamed(&colours())[..] else { panic!("one chunk") };
+    let first = restored(&colours());
+    let again = &restored(&colours());
     assert_eq!(first.merge(again, policy).entries().len(), 2);
     // What a client has replaced meanwhile does not come back.
     let emptied = first.delete(first.seen());
@@ -55,37 +53,21 @@ fn restarted_restore_is_idempotent() {
 fn an_abort_removes_only_restored_entries_and_does_not_hide_the_next_restore() {
     let policy = policy(Kind::Register);
     let clients = register(&[dot(3, 1)], &[(dot(3, 1), "green")]);
-    let stored = clients.merge(&renamed(&colours())[0], policy);
+    let stored = clients.merge(&restored(&colours()), policy);
     let aborted = incarnation(abort_id(restore_id("backup", 7)));
     assert_eq!(tombstone(&clients, aborted), None);
     let left = stored.merge(&tombstone(&stored, aborted).expect("it was written"), policy);
     assert_eq!(left.entries(), clients.entries());
     for next in [restore_id("backup", 8), restore_id("other", 7)] {
-        let again = left.merge(&chunks(&colours(), incarnation(next))[0], policy);
+        let again = left.merge(&renamed(&colours(), incarnation(next)), policy);
         assert_eq!(again.entries().len(), 3);
     }
-}
-
-#[test]
-fn chunks_of_a_large_object_merge_in_any_order() {
-    let value = "v".repeat(1 << 20);
-    let dots: Vec<Dot> = (1..=10).map(|counter| dot(1, counter)).collect();
-    let values: Vec<(Dot, &str)> = dots.iter().map(|dot| (*dot, value.as_str())).collect();
-    let chunks = renamed(&register(&[dot(1, 10)], &values));
-    assert_eq!(chunks.len(), 3);
-    assert!(chunks.iter().all(|chunk| size(chunk) < CHUNK_BYTES + (2 << 20)));
-    let whole = chunks.iter().rev().fold(Object::new(), |whole, chunk| {
-        let merged = whole.merge(chunk, policy(Kind::Register));
-        merged.merge(chunk, policy(Kind::Register))
-    });
-    assert_eq!(whole.entries().len(), 10);
 }
 
 #[test]
 fn cancellations_are_restored_and_register_tombstones_are_not() {
     let added = cart(dot(1, 1), 5);
     let removed = added.change(&[AddId(5)], None);
-    let [restored] = &renamed(&removed)[..] else { panic!("one chunk") };
-    assert!(restored.knows(AddId(5)), "a late retry would bring the addition back");
-    assert_eq!(renamed(&register(&[dot(1, 3)], &[])), []);
+    assert!(restored(&removed).knows(AddId(5)), "a late retry would bring the addition back");
+    assert!(restored(&register(&[dot(1, 3)], &[])).is_new());
 }

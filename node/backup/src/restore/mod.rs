@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{Client, Error, SYSTEM_BUCKET, service::Directory};
+use cartwheel_client::{Client, Connection, Error, SYSTEM_BUCKET, service::Directory};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, RestoreId, Spread},
     id::AddId,
@@ -34,14 +34,14 @@ pub use self::outcome::Outcome;
 use self::{
     layout::Step,
     outcome::{decide, decided},
-    writer::{Write, Writer},
+    writer::{Write, Writer, request_bytes},
 };
 use crate::{
     cluster::scan,
     dir::BackupDir,
     error::BackupError,
     merge::Merged,
-    rename::{abort_id, avoiding, chunks, incarnation, restore_id, tombstone},
+    rename::{abort_id, avoiding, incarnation, renamed, restore_id, tombstone},
     walk::Progress,
 };
 
@@ -110,7 +110,7 @@ impl<'a> Restore<'a> {
         mode: Mode,
         timeout: Duration,
     ) -> Result<Self, BackupError> {
-        let with_records = buckets_with_records(dir)?;
+        let longest = longest_requests(dir)?;
         let directory = layout::settled_or_slow(client, timeout).await?;
 
         let mut targets = BTreeMap::new();
@@ -122,7 +122,7 @@ impl<'a> Restore<'a> {
                 ..saved_bucket(dir, old)?.clone()
             };
             // An open bucket to which nothing would be written stays in use.
-            if with_records.contains(old) || directory.bucket(new).is_none_or(Bucket::is_closed) {
+            if longest.contains_key(old) || directory.bucket(new).is_none_or(Bucket::is_closed) {
                 targets.insert(old.clone(), target(dir, &directory, old, bucket, mode)?);
             }
         }
@@ -133,6 +133,9 @@ impl<'a> Restore<'a> {
             // A restore needs every node. This finds an absent one even if all targets are new.
             scan(client, slice::from_ref(system), timeout, async |_| Ok(())).await?;
         }
+
+        let longest = targets.keys().filter_map(|old| longest.get(old)).max();
+        check_request_size(client, &directory, longest.copied().unwrap_or(0), timeout).await?;
 
         let mut plan = Self { client, dir, timeout, targets, cancelled: Cancelled::new() };
         plan.resume().await?;
@@ -278,9 +281,8 @@ impl<'a> Restore<'a> {
                     at.partitions = place.partition.0;
                     on_progress(at);
                 }
-                let writes = self.writes(&place.key, &object);
-                at.records += u64::from(!writes.is_empty());
-                for write in writes {
+                if let Some(write) = self.write_of(&place.key, &object) {
+                    at.records += 1;
                     writer.push(write).await?;
                 }
             }
@@ -310,18 +312,20 @@ impl<'a> Restore<'a> {
         Ok(Committed { client, restores, timeout })
     }
 
-    /// Returns the writes that restore one record of the backup.
-    fn writes(&self, key: &Key, object: &Object) -> Vec<Write> {
-        let Some(target) = self.targets.get(key.bucket.as_str()) else { return Vec::new() };
+    /// Returns the write that restores one record of the backup, unless it has nothing to restore.
+    fn write_of(&self, key: &Key, object: &Object) -> Option<Write> {
+        let target = self.targets.get(key.bucket.as_str())?;
+        if is_tombstone(object) {
+            return None;
+        }
         let cancelled = self.cancelled.get(&target.key(key));
         let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice));
-        let write = |object| Write {
+        Some(Write {
             bucket: target.bucket.name.to_string(),
             restore: target.restore,
             key: key.name.clone(),
-            object,
-        };
-        chunks(&object, incarnation(target.restore)).into_iter().map(write).collect()
+            object: renamed(&object, incarnation(target.restore)),
+        })
     }
 
     fn merges(&self) -> impl Iterator<Item = &Target> {
@@ -459,19 +463,47 @@ async fn abort_restores(
     Ok(outcomes)
 }
 
-/// Returns the buckets of which the backup has a record to restore.
-fn buckets_with_records(dir: &BackupDir) -> Result<BTreeSet<String>, BackupError> {
-    let mut found = BTreeSet::new();
+/// Returns the buckets of which the backup has a record to restore, each with the size of its
+/// longest request.
+fn longest_requests(dir: &BackupDir) -> Result<BTreeMap<String, usize>, BackupError> {
+    let mut longest = BTreeMap::new();
     for part in &dir.manifest().parts {
         for record in dir.read(part)? {
             let (place, object) = record?;
-            let is_tombstone = object.entries().is_empty() && object.cancelled().is_empty();
-            if !is_tombstone {
-                found.insert(place.key.bucket.to_string());
+            if !is_tombstone(&object) {
+                let bytes = longest.entry(place.key.bucket.to_string()).or_insert(0);
+                *bytes = request_bytes(&object).max(*bytes);
             }
         }
     }
-    Ok(found)
+    Ok(longest)
+}
+
+fn is_tombstone(object: &Object) -> bool {
+    object.entries().is_empty() && object.cancelled().is_empty()
+}
+
+/// Refuses a cluster in which a member cannot take a request of `bytes` (rule U1). That record would
+/// otherwise keep its bucket closed.
+async fn check_request_size(
+    client: &Client,
+    directory: &Directory,
+    bytes: usize,
+    timeout: Duration,
+) -> Result<(), BackupError> {
+    for member in &directory.members {
+        let limit = async |connection: &Connection| Ok(connection.max_restore_bytes());
+        let limit = client.call_at(&member.address, Some(member.id), timeout, limit).await;
+        let limit = limit.map_err(unreachable)?;
+        if bytes > limit {
+            return Err(BackupError::Refused(format!(
+                "the backup has a record of about {bytes} bytes, and the release that {} runs takes \
+                 at most {limit}; upgrade the nodes first",
+                member.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn saved_bucket<'a>(dir: &'a BackupDir, name: &str) -> Result<&'a Bucket, BackupError> {

@@ -1,4 +1,7 @@
 //! Concurrent writes of restored objects, bounded in number and bytes.
+//!
+//! An object is always written whole. Replicas store and send whole records, so a restore in pieces
+//! would take time and bytes that grow with the square of the object's size.
 
 use std::{
     sync::Arc,
@@ -6,11 +9,11 @@ use std::{
 };
 
 use cartwheel_client::{Client, Error, Options};
-use cartwheel_protocol::{bucket::RestoreId, object::Object, request::Refusal};
+use cartwheel_protocol::{bucket::RestoreId, limits::MAX_KEY, object::Object, request::Refusal};
 use futures::{FutureExt, StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
 
 use super::layout::{MAX_LAYOUT_LAG, POLL_EVERY};
-use crate::{error::BackupError, rename::size};
+use crate::error::BackupError;
 
 /// The maximum number of writes in flight.
 const MAX_IN_FLIGHT: usize = 64;
@@ -45,7 +48,7 @@ impl<'a> Writer<'a> {
 
     /// Starts a write as soon as there is room. An error is that of an earlier write.
     pub(super) async fn push(&mut self, write: Write) -> Result<(), BackupError> {
-        let bytes = 1_024 + size(&write.object);
+        let bytes = request_bytes(&write.object);
         while self.in_flight.len() >= MAX_IN_FLIGHT || self.bytes + bytes > MAX_IN_FLIGHT_BYTES {
             let Some(done) = self.in_flight.next().await.transpose()? else { break };
             self.bytes -= done;
@@ -61,6 +64,11 @@ impl<'a> Writer<'a> {
         while self.in_flight.next().await.transpose()?.is_some() {}
         Ok(())
     }
+}
+
+/// Returns an upper bound on the size of the request that writes `object`.
+pub(super) fn request_bytes(object: &Object) -> usize {
+    2 * MAX_KEY + object.size_hint()
 }
 
 /// Sends a write until it is acknowledged.

@@ -141,6 +141,14 @@ impl ClientApi for Link {
         Ok(format::encode_response(&response).into())
     }
 
+    async fn upload(self, _: Context, _: u32, _: Bytes) -> Result<(), RequestError> {
+        Err(RequestError::Forbidden)
+    }
+
+    async fn request_uploaded(self, _: Context) -> Result<EncodedResponse, RequestError> {
+        Err(RequestError::Forbidden)
+    }
+
     async fn directory(self, _: Context) -> Option<Directory> {
         if let Some(asked) = self.0.withholds_layout.get() {
             asked.notify_one();

@@ -74,7 +74,7 @@ impl Forwards {
         Placement { key, bucket, quorum }: Placement<'_>,
         request: Request,
     ) {
-        env.set_timer(Timer::Deadline(id), request.timeout_ms.min(env.config.max_timeout_ms));
+        env.set_timer(Timer::Deadline(id), request.timeout_ms_within(env.config.max_timeout_ms));
         // The owner responds only after a round trip of its own to the other owners.
         let access = Access::of(&request.operation);
         let owners = env.view.owners(key.partition, bucket.n).iter().copied();

@@ -84,7 +84,7 @@ impl InFlight {
         placement: Placement<'_>,
         request: &Request,
     ) {
-        let timeout_ms = request.timeout_ms.min(env.config.max_timeout_ms);
+        let timeout_ms = request.timeout_ms_within(env.config.max_timeout_ms);
         let Placement { key, bucket, .. } = &placement;
         match &request.operation {
             Operation::Get => {
