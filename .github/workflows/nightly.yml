@@ -10,6 +10,8 @@ permissions:
 
 jobs:
   nightly:
+    # A few nights would use up a private repository's free minutes, so start it by hand there.
+    if: github.event_name != 'schedule' || !github.event.repository.private
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     strategy:
@@ -21,7 +23,7 @@ jobs:
            manifests, dist, controls, zones, bursts, barriers, openapi, movement, assertions,
            os_errors, compose, toolchains, install]
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           # The stage `upgrade` builds the last release.
           fetch-depth: 0
@@ -32,7 +34,7 @@ jobs:
         with:
           # All stages share the dependencies of the release build.
           save-if: ${{ matrix.stage == 'campaigns' }}
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       - uses: mamba-org/setup-micromamba@v3
