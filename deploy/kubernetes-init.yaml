@@ -1,9 +1,11 @@
-# Bootstraps the cluster of kubernetes.yaml. Apply it once, and keep it out of repeated deployments:
+# Bootstraps the cluster of kubernetes.yaml. Run `kubectl create -f` on it once per new cluster:
 # it cannot tell a first start from the loss of the seeds' volumes, and would create a new cluster.
 apiVersion: batch/v1
 kind: Job
-metadata: { name: cartwheel-init }
+# An earlier cluster's finished Job cannot stand in for this one, and `kubectl apply` refuses it.
+metadata: { generateName: cartwheel-init- }
 spec:
+  ttlSecondsAfterFinished: 86400
   backoffLimit: 20
   template:
     spec:
