@@ -1,6 +1,6 @@
 //! Identifiers of nodes, incarnations, requests and writes.
 
-use alloc::sync::Arc;
+use alloc::{format, string::String, sync::Arc};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,12 @@ impl AddId {
     /// Returns the lowest id with this timestamp, in milliseconds since the Unix epoch.
     pub const fn first_at(time_ms: u64) -> Self {
         Self((time_ms as u128) << 80)
+    }
+
+    /// Formats the id as the hyphenated UUID that clients know. `Display` is the form of traces.
+    pub(crate) fn to_uuid(self) -> String {
+        let hex = format!("{:032x}", self.0);
+        [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
     }
 }
 
