@@ -16,9 +16,9 @@ use std::{
 };
 
 use cartwheel_client::{
-    Client, ClientConfig as Config, ConnectOptions, Options, Tls, ports::Reservation,
+    Client, ClientConfig as Config, ConnectOptions, Options, Tls, ports::Reservation, read_names,
 };
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use time::OffsetDateTime;
 use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
@@ -123,6 +123,27 @@ fn copy(file: &str, from: impl AsRef<Path>, to: impl AsRef<Path>) {
     fs::copy(from.as_ref().join(file), to.as_ref().join(file)).expect("the file is copied");
 }
 
+/// Returns the certificate of a new CA in PEM, and its issuer.
+fn ca(not_after: OffsetDateTime) -> (String, Issuer<'static, KeyPair>) {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_after = not_after;
+    let key = KeyPair::generate().expect("a key");
+    (params.self_signed(&key).expect("a CA").pem(), Issuer::new(params, key))
+}
+
+fn node_params() -> CertificateParams {
+    CertificateParams::new(["node.cartwheel.internal".into()]).expect("a name")
+}
+
+fn write_files(dir: &Path, params: &CertificateParams, issuer: &Issuer<'_, KeyPair>, cas: &str) {
+    let write = |file, pem: &str| fs::write(dir.join(file), pem).expect("a file");
+    let key = KeyPair::generate().expect("a key");
+    write("tls.crt", &params.signed_by(&key, issuer).expect("a certificate").pem());
+    write("tls.key", &key.serialize_pem());
+    write("ca.crt", cas);
+}
+
 #[test]
 fn cert_never_replaces_an_existing_ca() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -189,7 +210,53 @@ fn node_does_not_start_with_a_foreign_key_or_ca() {
 fn node_does_not_start_with_the_certificate_of_an_operator() {
     let dir = tempfile::tempdir().expect("a directory");
     let (code, said) = cartwheel(&["serve", "--tls", &certificate(dir.path(), "admin", "ann")]);
-    assert!(code == 254 && said.contains("a node's certificate"), "{code}: {said}");
+    assert!(code == 254 && said.contains("not node.cartwheel.internal"), "{code}: {said}");
+}
+
+#[test]
+fn node_keeps_a_certificate_that_the_new_one_cannot_replace_and_logs_that() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let n1 = Node::start(dir, "n1", None);
+    let admin = certificate(dir, "admin", "ann");
+    assert_eq!(n1.run(&admin, &["init"]).0, 0);
+
+    copy("tls.crt", &admin, &n1.tls);
+    copy("tls.key", &admin, &n1.tls);
+    n1.await_log("is for admin.cartwheel.internal, not node.cartwheel.internal");
+
+    let (new_ca, issuer) = ca(rcgen::date_time_ymd(4000, 1, 1));
+    let bundle = fs::read_to_string(n1.tls.join("ca.crt")).expect("a CA") + &new_ca;
+    let mut params = node_params();
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    write_files(&n1.tls, &params, &issuer, &bundle);
+    n1.await_log("server authentication");
+
+    let mut params = node_params();
+    params.not_before = rcgen::date_time_ymd(3000, 1, 1);
+    write_files(&n1.tls, &params, &issuer, &bundle);
+    n1.await_log("reloaded ca.crt; the previous certificate is still in use");
+    let log = fs::read_to_string(&n1.log).expect("a log");
+    assert!(!log.contains("reloaded the certificate files"), "{log}");
+    assert_eq!(n1.run(&admin, &["ring"]).0, 0);
+}
+
+#[test]
+fn renewal_keeps_the_hosts_unless_it_names_others_and_never_keeps_the_role() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let names_after = |arguments: &[&str]| {
+        assert_eq!(cert(dir.path(), arguments).0, 0);
+        read_names(&dir.path().join("certs/n1")).expect("a certificate").join(" ")
+    };
+    let first = names_after(&["node", "n1", "--host=*.a.test", "--host=10.0.0.1", "--host=::1"]);
+    assert_eq!(first, "node.cartwheel.internal localhost 127.0.0.1 *.a.test 10.0.0.1 ::1");
+    assert_eq!(names_after(&["node", "n1"]), first);
+    assert_eq!(names_after(&["client", "n1"]), first.replace("node", "client"));
+    assert!(names_after(&["node", "n1", "--host=b.test"]).ends_with("127.0.0.1 b.test"));
+
+    fs::write(dir.path().join("certs/n1/tls.crt"), "").expect("a file");
+    let (code, said) = cert(dir.path(), &["node", "n1"]);
+    assert!(code == 254 && said.contains("name them with --host"), "{code}: {said}");
 }
 
 #[test]
@@ -210,24 +277,12 @@ fn error_names_the_flag_or_the_variable_and_an_empty_variable_is_unset() {
 
 #[test]
 fn expiry_of_the_issuing_ca_is_reported_and_that_of_others_in_the_bundle_is_not() {
-    let ca = |not_after| {
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = not_after;
-        let key = KeyPair::generate().expect("a key");
-        (params.self_signed(&key).expect("a CA").pem(), Issuer::new(params, key))
-    };
     let (expiring_pem, expiring) = ca(OffsetDateTime::now_utc() + time::Duration::days(1));
     // From 2050 on, X.509 encodes times differently.
     let (lasting_pem, lasting) = ca(rcgen::date_time_ymd(2100, 1, 1));
     let issue = |issuer| {
         let dir = tempfile::tempdir().expect("a directory");
-        let write = |file, pem| fs::write(dir.path().join(file), pem).expect("a file");
-        let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new(["node.cartwheel.internal".into()]).expect("a name");
-        write("tls.crt", params.signed_by(&key, issuer).expect("a certificate").pem());
-        write("tls.key", key.serialize_pem());
-        write("ca.crt", format!("{expiring_pem}{lasting_pem}"));
+        write_files(dir.path(), &node_params(), issuer, &format!("{expiring_pem}{lasting_pem}"));
         Tls::read(dir.path()).map(|tls| (tls, dir)).expect("valid files")
     };
 

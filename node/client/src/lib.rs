@@ -139,8 +139,12 @@ pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 pub use {
     barrier::obstacles,
     cartwheel_rpc::{
-        copies, error_code::ErrorCode, handshake, http_route, ids::new_put_id, ports, reload,
-        service, tls::read_pem,
+        copies,
+        error_code::ErrorCode,
+        handshake, http_route,
+        ids::new_put_id,
+        ports, reload, service,
+        tls::{read_names, read_pem},
     },
     connection::{Attempt, Connection},
     listing::{PageMismatch, check_page},

@@ -7,7 +7,14 @@ use metrics::gauge;
 
 /// Logs each reload of the certificate's files, until the task is aborted.
 pub(crate) async fn watch(tls: Tls) {
-    match tls.follow(|| tracing::info!("reloaded the certificate files")).await {}
+    let log = || {
+        if tls.has_waiting_certificate() {
+            tracing::info!("reloaded ca.crt; the previous certificate is still in use");
+        } else {
+            tracing::info!("reloaded the certificate files");
+        }
+    };
+    match tls.follow(log).await {}
 }
 
 /// Sets the gauges of the expiry times.

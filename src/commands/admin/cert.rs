@@ -8,7 +8,7 @@ use std::{
 };
 
 use cartwheel_args::{duration_in, format_duration};
-use cartwheel_client::{Role, Tls, read_pem};
+use cartwheel_client::{Role, Tls, read_names, read_pem};
 use clap::ValueEnum;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -41,6 +41,7 @@ pub(crate) struct Args {
     /// Name of the certificate, and of the subdirectory for its files
     name: String,
     /// DNS name or IP address at which browsers and SDKs reach the node; may be repeated
+    /// (default: those of the certificate that is renewed)
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
     /// Directory for the certificate authority and all certificates
@@ -80,6 +81,10 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         let allowed = "expected letters, digits, -, _ and ., not starting with a dot";
         return Err(Failure::arguments(format!("invalid name '{name}': {allowed}")));
     }
+
+    let holder_dir = dir.join(name);
+    let is_renewal = holder_dir.join("tls.crt").exists();
+    let host = if is_renewal && host.is_empty() { &previous_hosts(&holder_dir)? } else { host };
     let is_too_wide = |host: &&String| host.strip_prefix("*.").is_some_and(|up| !up.contains('.'));
     if let Some(host) = host.iter().find(is_too_wide) {
         return Err(Failure::arguments(format!(
@@ -98,8 +103,8 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     }
 
     // The role travels as one of the certificate's names.
-    let mut names = vec![role.role().name().to_owned(), "localhost".to_owned()];
-    names.push("127.0.0.1".to_owned());
+    let mut names = vec![role.role().name().to_owned()];
+    names.extend(LOOPBACK_HOSTS.map(str::to_owned));
     names.extend(host.iter().cloned());
     let params = CertificateParams::new(names);
     let mut params = params
@@ -117,9 +122,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let key = KeyPair::generate().map_err(Failure::crashed)?;
     let certificate = params.signed_by(&key, &issuer).map_err(Failure::crashed)?;
 
-    let holder_dir = dir.join(name);
     create_dir(&holder_dir)?;
-    let is_renewal = holder_dir.join("tls.crt").exists();
     // A node that finds a mix of old and new files keeps the old ones and retries.
     write(&holder_dir.join("tls.key"), &key.serialize_pem(), 0o600)?;
     write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
@@ -127,7 +130,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     write(&holder_dir.join(CA_CERTIFICATE), &root, 0o644)?;
 
     // Reading the files back shows that a node can load them.
-    let expiry = Tls::read(&holder_dir).map_err(Failure::crashed)?.expiry();
+    let expiry = Tls::read_as(&holder_dir, role.role()).map_err(Failure::crashed)?.expiry();
     if expiry.ca < expiry.certificate {
         output::warning("the CA expires before this certificate does; rotate the CA");
     }
@@ -141,6 +144,18 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 
 const CA_CERTIFICATE: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
+/// The hosts that every certificate has.
+const LOOPBACK_HOSTS: [&str; 2] = ["localhost", "127.0.0.1"];
+
+/// Returns the names that `--host` gave to the certificate in `dir`. A role is never inherited.
+fn previous_hosts(dir: &Path) -> Result<Vec<String>, Failure> {
+    let mut names = read_names(dir).map_err(|error| {
+        Failure::arguments(format!("{error}; its hosts are unknown, so name them with --host"))
+    })?;
+    let implied = [&Role::ALL.map(Role::name)[..], &LOOPBACK_HOSTS].concat();
+    names.retain(|name| !implied.contains(&name.as_str()));
+    Ok(names)
+}
 
 /// Returns a role besides `own` that `host` names, or a higher one that it covers as a wildcard.
 fn foreign_role(host: &str, own: Role) -> Option<Role> {

@@ -92,7 +92,7 @@ pub fn read_pem(path: &Path) -> io::Result<String> {
     Ok(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
-fn certificates(text: &str) -> Result<Certificates, String> {
+pub(super) fn certificates(text: &str) -> Result<Certificates, String> {
     let mut found = Certificates { ders: Vec::new(), periods: Vec::new() };
     for (number, der) in (1..).zip(CertificateDer::pem_slice_iter(text.as_bytes())) {
         let invalid = |why: &dyn fmt::Display| format!("certificate {number} is invalid: {why}");

@@ -8,6 +8,7 @@
 //! see [`distrusted`] and [`replacement`].
 
 mod files;
+mod names;
 mod path;
 mod session;
 mod validity;
@@ -33,10 +34,11 @@ use tokio_rustls::{
         version::TLS13,
     },
 };
-use webpki::EndEntityCert;
+use webpki::{EndEntityCert, KeyUsage};
 
 pub use self::{
     files::read_pem,
+    names::read_names,
     session::{Session, distrusted, replacement},
 };
 use self::{
@@ -143,13 +145,15 @@ struct Shared {
     /// The files in use.
     configs: watch::Sender<Arc<Configs>>,
     reloaded: Mutex<Reloaded>,
+    /// The role that the files must grant, at first and at every reload.
+    required: Role,
 }
 
-/// How the files on disk differ from those in use.
-#[derive(Debug, Default)]
+/// The state of the files on disk.
+#[derive(Debug)]
 struct Reloaded {
-    /// The last files that loaded, while the previous certificate is in use with their CAs.
-    waiting: Option<Arc<Configs>>,
+    /// The last files that loaded. Their certificate may be waiting to come into use.
+    newest: Arc<Configs>,
     /// Why the files on disk do not load.
     error: Option<TlsError>,
 }
@@ -177,8 +181,18 @@ impl Tls {
     /// does not match the key, or was not issued by a CA in `ca.crt`. An expired certificate is
     /// loaded, so that a node can run until it is renewed; see [`Tls::check_validity`].
     pub fn read(dir: &Path) -> Result<Self, TlsError> {
-        let configs = watch::Sender::new(Arc::new(Configs::load(Files::read(dir)?)?));
-        let shared = Arc::new(Shared { configs, reloaded: Mutex::default() });
+        Self::read_as(dir, Role::Client)
+    }
+
+    /// Like [`Tls::read`], for a holder that needs the role `required`, now and after any reload.
+    ///
+    /// # Errors
+    /// Also returns [`TlsError`] if the certificate cannot be used in that role.
+    pub fn read_as(dir: &Path, required: Role) -> Result<Self, TlsError> {
+        let newest = Arc::new(Configs::load(Files::read(dir)?, required)?);
+        let configs = watch::Sender::new(newest.clone());
+        let reloaded = Mutex::new(Reloaded { newest, error: None });
+        let shared = Arc::new(Shared { configs, reloaded, required });
         let weak = Arc::downgrade(&shared);
         reload::spawn(move || {
             let Some(shared) = weak.upgrade() else { return ControlFlow::Break(()) };
@@ -223,7 +237,7 @@ impl Tls {
         let problems = [
             certificate.map(|why| format!("{} {why}; renew it", path.limiting_certificate(now))),
             ca.map(|why| format!("the CA certificate {why}; rotate the CA")),
-            reloaded.waiting.as_ref().and_then(|waiting| configs.waiting_problem(waiting, now)),
+            configs.waiting_problem(&reloaded.newest, now),
             reloaded.error.as_ref().map(|error| {
                 format!("cannot reload {error}; the previous certificate files stay in use")
             }),
@@ -231,7 +245,13 @@ impl Tls {
         problems.into_iter().flatten().collect()
     }
 
-    /// Calls `on_reload` whenever new files, or a certificate that has waited, come into use.
+    /// Returns whether a new certificate has been loaded, but the previous one is still in use.
+    pub fn has_waiting_certificate(&self) -> bool {
+        let reloaded = self.0.reloaded.lock();
+        reloaded.newest.files != self.configs().files
+    }
+
+    /// Calls `on_reload` whenever another certificate or other CAs come into use.
     pub async fn follow(&self, on_reload: impl Fn()) -> ! {
         let mut configs = self.0.configs.subscribe();
         loop {
@@ -295,36 +315,36 @@ impl Tls {
     /// waited long enough. Files that cannot be loaded, perhaps because only some of them have been
     /// copied so far, are tried again at every check.
     fn refresh(&self) {
-        let in_use = self.configs();
-        let read = Files::read(&in_use.files.dir);
-        let mut reloaded = self.0.reloaded.lock();
+        let Shared { configs, reloaded, required } = &*self.0;
+        let current = self.configs();
+        let read = Files::read(&current.files.dir);
+        let mut reloaded = reloaded.lock();
         reloaded.error = None;
-
-        let mut next = None;
-        let newest = reloaded.waiting.as_ref().unwrap_or(&in_use);
-        if !read.as_ref().is_ok_and(|files| *files == newest.files) {
-            match read.and_then(Configs::load) {
-                Ok(new) => {
-                    // This fails if the new CAs do not accept the previous certificate.
-                    let kept = Configs::load(in_use.files.with_cas_of(&new.files));
-                    let new = Arc::new(new);
-                    next = Some(kept.map_or_else(|_| new.clone(), Arc::new));
-                    reloaded.waiting = Some(new);
-                }
+        if !read.as_ref().is_ok_and(|files| *files == reloaded.newest.files) {
+            match read.and_then(|files| Configs::load(files, *required)) {
+                Ok(new) => reloaded.newest = Arc::new(new),
                 Err(error) => reloaded.error = Some(error),
             }
         }
 
-        let now = SystemTime::now();
-        let kept = next.as_ref().unwrap_or(&in_use);
-        let due = reloaded.waiting.take_if(|new| {
-            new.files == kept.files
-                || kept.path(now).validity.yields_to(new.path(now).validity, now)
-        });
-        if let Some(next) = due.or(next) {
-            self.0.configs.send_replace(next);
+        let chosen = choose(&current.files, &reloaded.newest, *required, SystemTime::now());
+        if chosen.files != current.files {
+            configs.send_replace(chosen);
         }
     }
+}
+
+/// Returns the files to use at `now`: the current certificate with the new CAs, for as long as they
+/// accept it and it does not yield to the new certificate, and otherwise the new files.
+fn choose(current: &Files, new: &Arc<Configs>, required: Role, now: SystemTime) -> Arc<Configs> {
+    let kept = current.with_cas_of(&new.files);
+    if kept != new.files
+        && let Ok(kept) = Configs::load(kept, required)
+        && !kept.path(now).validity.yields_to(new.path(now).validity, now)
+    {
+        return Arc::new(kept);
+    }
+    new.clone()
 }
 
 fn rejection(why: impl ToString) -> io::Error {
@@ -393,7 +413,7 @@ fn crypto() -> Arc<CryptoProvider> {
 }
 
 impl Configs {
-    fn load(files: Files) -> Result<Self, TlsError> {
+    fn load(files: Files, required: Role) -> Result<Self, TlsError> {
         let chain = files.chain()?;
         let Some(role) = Role::of(&chain.ders[0]) else {
             let names = Role::ALL.map(Role::name).join(", ");
@@ -401,6 +421,10 @@ impl Configs {
                 files.error(CHAIN, format!("the certificate has none of the names {names}"))
             );
         };
+        if role < required {
+            let why = format!("the certificate is for {}, not {}", role.name(), required.name());
+            return Err(files.error(CHAIN, why));
+        }
         let key = files.key()?;
 
         let cas = files.cas()?;
@@ -409,9 +433,13 @@ impl Configs {
             let invalid = |why| files.error(CAS, format!("certificate {number} is invalid: {why}"));
             roots.add(ca).map_err(invalid)?;
         }
-        let paths = CertificationPath::all(&chain, &roots.roots).map_err(|error| {
+        let paths_for = |usage| CertificationPath::all(&chain, &roots.roots, usage);
+        let paths = paths_for(KeyUsage::client_auth()).map_err(|error| {
             files.error(CHAIN, format!("no CA in ca.crt accepts the certificate ({error})"))
         })?;
+        if required == Role::Node && paths_for(KeyUsage::server_auth()).is_err() {
+            return Err(files.error(CHAIN, "a node's certificate must allow server authentication"));
+        }
 
         Self::new(&files, chain.ders, &key, roots, role, paths, cas.periods).map_err(|error| {
             if matches!(error, rustls::Error::InconsistentKeys(_)) {
@@ -469,6 +497,9 @@ impl Configs {
 
     /// Describes a certificate that waits to replace this one, unless it is an ordinary renewal.
     fn waiting_problem(&self, waiting: &Self, now: SystemTime) -> Option<String> {
+        if waiting.files == self.files {
+            return None;
+        }
         let old = self.path(now);
         let new = waiting.path(now);
         if let Some(why) = new.error(now) {

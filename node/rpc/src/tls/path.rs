@@ -24,10 +24,11 @@ pub(super) struct CertificationPath {
 }
 
 impl CertificationPath {
-    /// Returns every path that is valid at some time, of which there is at least one.
+    /// Returns every path that is valid for `usage` at some time, of which there is at least one.
     pub(super) fn all(
         chain: &Certificates,
         cas: &[TrustAnchor<'_>],
+        usage: KeyUsage,
     ) -> Result<Vec<Self>, webpki::Error> {
         let Certificates { ders, periods } = chain;
         let paths = RefCell::new(Vec::new());
@@ -44,7 +45,6 @@ impl CertificationPath {
 
         let own = EndEntityCert::try_from(&ders[0])?;
         let algorithms = crypto().signature_verification_algorithms.all;
-        let usage = KeyUsage::client_auth();
         let mut error = None;
         // A path is valid when the last of its certificates begins, if ever.
         let starts = periods.iter().map(|period| period.not_before.max(periods[0].not_before));

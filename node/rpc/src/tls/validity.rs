@@ -94,7 +94,7 @@ fn read_time(reader: BERReader<'_, '_>) -> ASN1Result<SystemTime> {
     Ok(UNIX_EPOCH.max(time.into()))
 }
 
-fn skip_rest(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<()> {
+pub(super) fn skip_rest(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<()> {
     while fields.read_optional(|field| field.read_der())?.is_some() {}
     Ok(())
 }
