@@ -46,6 +46,10 @@ const story = { ...watch("carts", "ann"), diverged: null };
 const storage = openStorage();
 /** The history of the charts, oldest first. */
 const samples = [];
+/** The id of each addition that may have taken effect, by its cart and product. */
+const unconfirmedIds = new Map();
+/** The time of the last response by the server's clock. An addition's id must be close to it. */
+let serverMs = Date.now();
 
 // Elements. Names and values come from the cluster, so they are only ever inserted as text.
 
@@ -81,6 +85,11 @@ function isDown(name) {
 /** Returns whether `cartwheel dev` has killed or paused a node. One that is cut off still runs. */
 const isStopped = name => ["kill", "pause"].includes(faults[name]);
 const cutOffNodes = () => Object.keys(faults).filter(name => faults[name] === "cut-off");
+
+/** Returns those of these nodes that have no fault, with the ones that last answered first. */
+function gateways(names = Object.keys(faults)) {
+  return names.filter(name => !faults[name]).sort((a, b) => isDown(a) - isDown(b));
+}
 
 /** Returns the nodes that `cartwheel dev` did not start, and whose links it cannot cut. */
 function foreignNodes() {
@@ -246,9 +255,9 @@ function showNodes() {
   rows.forEach((row, index) => [...row.cells].forEach((cell, column) => {
     const old = table.rows[index].cells[column];
     if (old.isEqualNode(cell)) return;
-    const hadFocus = old.contains(document.activeElement);
+    const focused = [...old.children].indexOf(document.activeElement);
     old.replaceWith(cell);
-    if (hadFocus) cell.querySelector("button:enabled")?.focus({ preventScroll: true });
+    cell.children[focused]?.focus({ preventScroll: true });
   }));
 }
 
@@ -276,9 +285,11 @@ function nodeRow(name) {
 function faultButtons(name) {
   if (!Object.hasOwn(faults, name)) return [];
   const button = (action, text) => {
-    const element = html("button", { "aria-label": `${text} ${name}` }, text);
-    element.disabled = (action === "heal") !== Boolean(faults[name]);
-    element.addEventListener("click", () => control(`/dev/faults/${name}`, action));
+    // Unlike `disabled`, this attribute lets a button keep the focus.
+    const isEnabled = (action === "heal") === Boolean(faults[name]);
+    const attributes = { "aria-label": `${text} ${name}`, "aria-disabled": !isEnabled };
+    const element = html("button", attributes, text);
+    if (isEnabled) element.addEventListener("click", () => control(`/dev/faults/${name}`, action));
     return element;
   };
   const buttons = Object.entries(FAULTS).map(([action, fault]) => button(action, fault.button));
@@ -379,18 +390,28 @@ function unreadNodes({ found }) {
   return [...new Set([...found.unread, ...Object.keys(faults).filter(isStopped)])].sort();
 }
 
+/**
+ * Returns why the replicas of a key cannot be compared, or null if every node has answered. Nothing
+ * else may be said of them meanwhile, because a silent node can have the only copy of a write.
+ */
+function silence(watched) {
+  if (isStale(watched)) return "The replicas cannot be read.";
+  const unread = unreadNodes(watched);
+  return unread.length ? `${unread.join(", ")} cannot be read.` : null;
+}
+
 function showCopies() {
   const copies = currentCopies(lookup);
-  const note = html("p", { class: "note" }, summarize(copies, unreadNodes(lookup)));
+  const note = html("p", { class: "note" }, silence(lookup) ?? summarize(copies));
   show(byId("copies"), replicaTable(lookup, copies), note);
 }
 
-function summarize(copies, unread) {
-  const owners = copies.filter(copy => copy.is_owner);
-  const sentences = unread.length ? [`${unread.join(", ")} cannot be read.`] : [];
+function summarize(copies) {
   if (!copies.some(copy => copy.clock?.length || copy.content?.length)) {
-    return sentences[0] ?? "No replica stores this key.";
+    return "No replica stores this key.";
   }
+  const owners = copies.filter(copy => copy.is_owner);
+  const sentences = [];
   if (new Set(owners.map(copy => copy.digest).filter(Boolean)).size > 1) {
     sentences.push("The owners differ until handoff, read repair or anti-entropy updates them.");
   }
@@ -445,21 +466,16 @@ function linkElement() {
 function narrate(left, right) {
   const clock = entries => html("span", { class: "clock" }, clockElement(story, entries));
   const [isLeftAhead, isRightAhead] = [!descends(right, left), !descends(left, right)];
-  if (isStale(story)) return { text: ["The cart's replicas cannot be read."] };
   if (foreignNodes().length) {
     return { next: split && "join", text: [html("b", {}, "This cluster cannot be split. "),
       `cartwheel dev did not start ${foreignNodes().join(", ")}, so it cannot cut those links.`] };
   }
-  const unread = unreadNodes(story);
+  if (silence(story)) return { text: [silence(story)] };
   if (split) {
     if (isLeftAhead && isRightAhead) {
       story.diverged = [left, right];
       return { next: "join", text: [html("b", {}, "The clocks are concurrent. "), "Neither ",
         clock(left), " nor ", clock(right), " includes the other, so a merge must keep both."] };
-    }
-    if (unread.length) {
-      return { text: [html("b", {}, "The sides cannot be compared. "),
-        `${unread.join(", ")} cannot be read.`] };
     }
     story.diverged = null;
     if (!isLeftAhead && !isRightAhead) {
@@ -474,62 +490,62 @@ function narrate(left, right) {
       clock(isLeftAhead ? left : right), " counts the writes that each node has coordinated."] };
   }
 
-  const copies = currentCopies(story);
-  const owners = copies.filter(copy => copy.is_owner);
-  const missing = [...new Set([...unread, ...cutOffNodes()])];
-  const hasBoth = copy => story.diverged?.every(side => descends(copy.clock ?? [], side));
-  const isMerged = owners.every(hasBoth);
+  const { copies } = story.found;
+  const hasBoth = copy => story.diverged?.every(side => descends(copy.clock, side));
   // No merge is to come if all copies agree on other clocks, as those of a new cluster do.
-  const isSettled = !missing.length && copies.every(copy => copy.digest === copies[0].digest);
-  if (isSettled && !isMerged) story.diverged = null;
+  if (copies.every(copy => copy.digest === copies[0].digest && !hasBoth(copy))) {
+    story.diverged = null;
+  }
   if (!story.diverged) {
     return { next: "split", text: ["These are the replicas of the cart ", html("b", {}, story.key),
       ". Follow the four steps to make them diverge and merge, as in the Dynamo paper."] };
   }
-  if (!isMerged && missing.length) {
-    return { text: [html("b", {}, "The merge cannot be confirmed. "),
-      `These nodes are down or cut off: ${missing.join(", ")}.`] };
+  if (!copies.every(copy => copy.is_owner && hasBoth(copy))) {
+    return { text: [html("b", {}, "Merging… "), "Connected nodes hand off their hints."] };
   }
-  if (!isMerged) {
-    return { text: [html("b", {}, "Merging… "), "The nodes reconnect and hand off their hints."] };
-  }
+  const merged = joinClocks(story.diverged.map(entries => ({ clock: entries })));
   return { next: "split", text: [html("b", { class: "good" }, "Merged, and nothing was lost. "),
-    clock(story.diverged[0]), " and ", clock(story.diverged[1]), " became ",
-    clock(joinClocks(owners)), " on the owners."] };
+    clock(story.diverged[0]), " and ", clock(story.diverged[1]), " became ", clock(merged),
+    ", which every owner's clock includes."] };
 }
 
 function addOnSide(side, sku) {
-  const [node] = sides()[side].filter(name => !faults[name]).concat(sides()[side]);
-  return addItem(story, sku, node);
+  return addItem(story, sku, gateways(sides()[side])[0] ?? sides()[side][0]);
 }
 
 // The charts
 
+/** Records the cluster's last status, or an outage without any values if that is stale. */
 function addSample() {
   const time = performance.now() / 1000;
+  samples.push(isStale(clusterAge) ? { time, outage: "no data" } : measure(time));
+  while (time - samples[0].time > SPANS.at(-1)) samples.shift();
+}
+
+function measure(time) {
   const nodes = cluster.nodes.filter(node => !node.why);
   const previous = samples.at(-1);
   const down = cluster.nodes.map(node => node.name).filter(isDown).join(", ");
   const cutOff = cutOffNodes().join(", ");
   const outage = split ? "split" : down && `${down} down` || cutOff && `${cutOff} cut off`;
   const sample = { time, nodes, outage, hints: sum(nodes.map(node => node.hints)) };
+  if (!previous?.nodes) return sample;
   for (const kind of ["read", "write"]) {
     const requests = node => {
-      const before = previous?.nodes.find(other => other.name === node.name) ?? node;
+      const before = previous.nodes.find(other => other.name === node.name) ?? node;
       // A node's counters start from zero after a restart.
       return Math.max(0, node[kind].total - before[kind].total);
     };
-    if (previous) sample[`${kind}Rate`] = sum(nodes.map(requests)) / (time - previous.time);
+    sample[`${kind}Rate`] = sum(nodes.map(requests)) / (time - previous.time);
     const latencies = nodes.filter(requests).map(node => node[kind].recent_us / 1000);
     if (latencies.length) sample[`${kind}Latency`] = Math.max(...latencies);
   }
-  samples.push(sample);
-  while (time - samples[0].time > SPANS.at(-1)) samples.shift();
+  return sample;
 }
 
 function showCharts() {
-  const readsAndWrites = measure =>
-    [[`read${measure}`, "reads", "accent"], [`write${measure}`, "writes", "good"]];
+  const readsAndWrites = unit =>
+    [[`read${unit}`, "reads", "accent"], [`write${unit}`, "writes", "good"]];
   show(byId("charts"),
     chart("Hints on nodes that answer", [["hints", "hints", "hint"]]),
     chart("Requests per second", readsAndWrites("Rate")),
@@ -554,11 +570,10 @@ function chart(title, series) {
     svg("line", { x1: left, x2: right, y1: y(value), y2: y(value) }),
     svg("text", { x: left - 6, y: y(value), "text-anchor": "end", class: "soft" }, compact(value)),
   ]);
-  const end = isStale(clusterAge) ? "last" : "now";
   const xAxis = [span, span * 2 / 3, span / 3, 0].flatMap(age => [
     svg("line", { x1: x(age), x2: x(age), y1: top, y2: bottom + 4 }),
     svg("text", { x: x(age), y: bottom + 13, "text-anchor": "middle", class: "soft" },
-      age ? `−${age} s` : end),
+      age ? `−${age} s` : "now"),
   ]);
   const shading = outages().flatMap(({ outage, from, to }) => {
     const start = x(last.time - from);
@@ -570,9 +585,13 @@ function chart(title, series) {
     ];
   });
   const lines = series.map(([field, , type]) => {
-    const points = samples.filter(sample => field in sample)
-      .map(sample => `${x(last.time - sample.time).toFixed(1)},${y(sample[field]).toFixed(1)}`);
-    return svg("polyline", { points: points.join(" "), class: type });
+    // A line is interrupted where its value is unknown.
+    const steps = samples.map((sample, index) => {
+      if (!(field in sample)) return "";
+      const point = `${x(last.time - sample.time).toFixed(1)},${y(sample[field]).toFixed(1)}`;
+      return samples[index - 1]?.[field] === undefined ? `M${point}h0` : `L${point}`;
+    });
+    return svg("path", { d: steps.join(""), class: type });
   });
   const legend = series.map(([field, name, type]) =>
     html("span", { class: type }, `${name} ${field in last ? compact(last[field]) : "–"}`));
@@ -599,13 +618,16 @@ function showShopper({ is_shopping, additions }) {
   const { acknowledged, verified, unverified, lost, failed } = additions;
   const figure = (name, text, type, title) => html("div", { title },
     html("dt", {}, name), html("dd", { class: type }, text));
+  // A loss stays proven, but a zero needs every node.
+  const allAnswer = cluster && !isStale(clusterAge) && !cluster.nodes.some(it => isDown(it.name));
+  const isCounted = lost || (verified && allAnswer);
   byId("shopper").hidden = false;
   byId("shopping").checked = is_shopping;
   show(byId("tally"),
     figure("acknowledged", count(acknowledged), "", "Additions that the cluster acknowledged"),
     figure("verified", count(verified), "", "Read back by the latest check of their cart"),
     figure("unverified", count(unverified), "soft", "Not checked yet, or unreadable right now"),
-    figure("lost", verified || lost ? count(lost) : "–", lost ? "bad" : verified ? "good" : "soft",
+    figure("lost", isCounted ? count(lost) : "–", lost ? "bad" : isCounted ? "good" : "soft",
       "Stored on no node. Unverified additions may or may not be lost"),
     figure("failed", count(failed), "soft", "Refused or timed out, so never acknowledged"));
 }
@@ -623,6 +645,7 @@ async function get(path, node, signal) {
   const signals = [AbortSignal.timeout(POLL_TIMEOUT_MS), ...signal ? [signal] : []];
   try {
     const response = await send(path, { headers: via(node), signal: AbortSignal.any(signals) });
+    serverMs = Date.parse(response.headers.get("date")) || serverMs;
     return { status: response.status, body: isJson(response) ? await response.json() : null };
   } catch {
     return { status: 0, body: null };
@@ -631,6 +654,13 @@ async function get(path, node, signal) {
 
 const isJson = response => response.headers.get("content-type")?.includes("json");
 
+/** Like `get`, from the first of these nodes that answers. */
+async function getFromAny(path, [node, ...others], signal) {
+  const response = await get(path, node, signal);
+  const hasFailed = response.status === 0 || response.status >= 500;
+  return hasFailed && others.length ? getFromAny(path, others, signal) : response;
+}
+
 /**
  * Like `get`, for a body whose `field` lists nodes. A node cannot see across a cut, so one on each
  * side is asked, and their lists are merged. If the faults change meanwhile, it starts again,
@@ -638,12 +668,10 @@ const isJson = response => response.headers.get("content-type")?.includes("json"
  */
 async function getFromAllSides(path, field) {
   const { signal } = polls;
-  const connected = (split ?? [Object.keys(faults)]).map(side => side.find(name => !faults[name]));
-  const nodes = [...connected.filter(Boolean), ...cutOffNodes()];
-  const asked = nodes.length ? nodes : [null];
-  // `cartwheel dev` chooses a node that answers, if any will do.
-  if (!split && connected[0]) asked[0] = null;
-  const responses = await Promise.all(asked.map(node => get(path, node, signal)));
+  const connected = (split ?? [Object.keys(faults)]).map(side => gateways(side));
+  const groups = [...connected.filter(side => side.length), ...cutOffNodes().map(name => [name])];
+  const asked = groups.length ? groups : [[null]];
+  const responses = await Promise.all(asked.map(nodes => getFromAny(path, nodes, signal)));
   if (signal.aborted) return getFromAllSides(path, field);
 
   const good = responses.filter(({ status, body }) => status === 200 && body);
@@ -678,9 +706,23 @@ async function control(path, value, method = "PUT", node = null) {
   return !problem;
 }
 
-function addItem({ bucket, key }, sku, node) {
+/** Adds one piece. After a failure, the same addition has the same id, and so counts once. */
+async function addItem({ bucket, key }, sku, node) {
   const path = `/v1/carts/${encodeURIComponent(key)}/items?${new URLSearchParams({ bucket })}`;
-  return control(path, { sku }, "POST", node);
+  const addition = `${path} ${sku}`;
+  const id = unconfirmedIds.get(addition) ?? newAddId();
+  unconfirmedIds.set(addition, id);
+  const isAdded = await control(path, { sku, add_id: id }, "POST", node);
+  if (isAdded) unconfirmedIds.delete(addition);
+  return isAdded;
+}
+
+/** Returns a version 7 UUID. `crypto.randomUUID` would need HTTPS. */
+function newAddId() {
+  const random = [...crypto.getRandomValues(new Uint8Array(18))]
+    .map(byte => (byte % 16).toString(16)).join("");
+  const digits = serverMs.toString(16).padStart(12, "0") + random;
+  return digits.replace(/(.{8})(.{4})(.{3})(.{3})/, "$1-$2-7$3-8$4-");
 }
 
 /** Updates the faults and the shopper. Returns false on a node's own port, which has neither. */
@@ -718,9 +760,9 @@ async function updateCluster() {
   clusterAge.refusal = status < 500 ? body?.error : null;
   if (!clusterAge.hasFailed) {
     cluster = body;
-    addSample();
     showBuckets();
   }
+  addSample();
   showCluster();
 }
 
@@ -776,10 +818,10 @@ function showGateways() {
 
 function showBuckets() {
   const select = byId("bucket");
-  const chosen = select.value || lookup?.bucket || "carts";
+  const chosen = select.value;
   // The reserved bucket cannot be read over HTTP.
-  const readable = cluster.ring.buckets.filter(bucket => bucket.name !== "system");
-  show(select, ...readable.map(bucket => html("option", {}, bucket.name)));
+  const names = cluster.ring.buckets.map(bucket => bucket.name).filter(name => name !== "system");
+  show(select, ...[...new Set([...names, chosen])].map(name => new Option(name, name)));
   select.value = chosen;
 }
 
@@ -811,7 +853,7 @@ byId("add").addEventListener("submit", async event => {
   const sku = byId("sku").value;
   // The field is required, so a double click adds only one item.
   byId("sku").value = "";
-  if (!await addItem(lookup, sku, byId("via").value)) byId("sku").value ||= sku;
+  if (!await addItem(lookup, sku, byId("via").value || gateways()[0])) byId("sku").value ||= sku;
 });
 byId("find").addEventListener("input", showCluster);
 byId("find").addEventListener("submit", event => {
@@ -824,10 +866,15 @@ byId("find").addEventListener("submit", event => {
   updateLookup();
 });
 const query = new URLSearchParams(location.search);
+const firstBucket = query.get("bucket") || "carts";
+byId("bucket").add(new Option(firstBucket, firstBucket));
 if (query.get("key")) {
-  lookup = watch(query.get("bucket") ?? "carts", query.get("key"));
+  lookup = watch(firstBucket, query.get("key"));
   byId("key").value = lookup.key;
 }
 [updateDev, updateCluster, updateLookup, updateStory].forEach(poll);
 // Data grows stale without any response.
-setInterval(showCluster, POLL_MS);
+setInterval(() => {
+  if (isStale(clusterAge)) addSample();
+  showCluster();
+}, POLL_MS);

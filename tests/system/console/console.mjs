@@ -1,5 +1,5 @@
-// The console of `cartwheel dev` in a browser. A cart diverges in a split and merges again. Then
-// the shopper runs while a node is killed and healed, and a cart is looked up meanwhile.
+// The console of `cartwheel dev` on a slow phone. A cart diverges in a split and merges again.
+// Then the shopper runs while a node is killed and healed, and a cart is looked up meanwhile.
 // Last, the network is split after a member was removed.
 // Arguments: the browser, the binary, the console's port, and optionally a file for a picture of
 // the console on a phone.
@@ -17,6 +17,8 @@ try {
   page.setDefaultTimeout(90_000);
   const url = `http://127.0.0.1:${port}`;
   await page.goto(url);
+  const devtools = await page.context().newCDPSession(page);
+  await devtools.send("Emulation.setCPUThrottlingRate", { rate: 4 });
 
   const sides = page.locator("#sides table");
   const press = name => page.getByRole("button", { name }).click();

@@ -1,11 +1,12 @@
 // The console of `cartwheel dev` while nodes fail: it must keep working, and claim only what is so.
-// Arguments: the browser, the binary and the console's port, of a healthy cluster of five nodes.
+// Arguments: the browser, the binary, the console's port and the process id of `cartwheel dev`,
+// which runs a healthy cluster of five nodes in the directory `data`.
 import assert from "node:assert";
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { chromium } from "playwright-core";
 
-const [executablePath, binary, port] = process.argv.slice(2);
+const [executablePath, binary, port, devPid] = process.argv.slice(2);
 const url = `http://127.0.0.1:${port}`;
 const NODES = ["n1", "n2", "n3", "n4", "n5"];
 
@@ -22,6 +23,11 @@ const see = (/** @type {string | RegExp} */ text) => page.getByText(text).first(
 const nodeRow = (/** @type {string} */ name) =>
   page.locator("#nodes tr", { has: page.locator(".name", { hasText: name }) });
 const staleSections = page.locator("[data-stale]");
+const narration = page.locator("#narration");
+
+/** Waits until the story names these nodes as silent, and says nothing else. */
+const storyNamesOnly = (/** @type {string[]} */ nodes) =>
+  narration.getByText(`${nodes.toSorted().join(", ")} cannot be read.`, { exact: true }).waitFor();
 
 /** @param {string} node @param {string} fault */
 async function inject(node, fault) {
@@ -61,6 +67,11 @@ async function add(sku, node) {
 const buttonPlaces = () => page.locator("#nodes button, #story button").evaluateAll(buttons =>
   buttons.map(it => it.getBoundingClientRect()).map(({ x, y }) => [x, Math.round(y + scrollY)]));
 
+async function assertFits() {
+  const fits = await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth);
+  assert(fits, "the page is wider than a phone");
+}
+
 async function verdictAndNodesAreLegibleAtEveryWidth() {
   for (const width of [1216, 980, 660, 390]) {
     await page.setViewportSize({ width, height: 800 });
@@ -92,6 +103,52 @@ async function additionGoesOnlyToTheShownCartAndCanBeRetried() {
   await see("n3 does not answer");
   assert.equal(await page.getByLabel("Product").inputValue(), "figs");
   await healAll();
+}
+
+async function additionWithAnUnknownOutcomeCountsOnce() {
+  await lookUp("unknown");
+  await page.route("**/items?bucket=carts", async route => {
+    await route.fetch();
+    await route.fulfill({ status: 504, json: { error: "outcome unknown" } });
+  }, { times: 1 });
+  await page.getByLabel("Product").fill("figs");
+  await page.getByLabel("Through").selectOption("");
+  await press("Add to this cart");
+  await see("outcome unknown");
+  await press("Add to this cart");
+  await page.getByText("outcome unknown").waitFor({ state: "detached" });
+  const stored = await page.request.get(`${url}/v1/carts/unknown?r=3`);
+  assert.equal((await stored.json()).items[0].quantity, 1);
+
+  await page.getByLabel("Product").fill("figs");
+  await press("Add to this cart");
+  await page.locator("#copies").getByText("2 × figs").first().waitFor();
+  await lookUp("hinted");
+}
+
+async function focusStaysOnItsButton() {
+  for (const name of ["Pause n4", "Heal n4"]) {
+    await page.getByRole("button", { name, disabled: false }).press("Enter");
+    await page.getByRole("button", { name, disabled: true }).waitFor();
+    assert.equal(await page.evaluate(() => document.activeElement?.ariaLabel), name);
+  }
+  await see(/^healthy/);
+}
+
+async function nodeThatIsStoppedFromOutsideHidesNoOther() {
+  const n1 = Number(execFileSync("pgrep", ["-P", devPid, "-f", "data/data/n1"]));
+  assert(n1 > 0);
+  process.kill(n1, "SIGSTOP");
+  try {
+    await nodeRow("n1").getByText("no answer").waitFor();
+    await nodeRow("n2").getByText(/MiB/).waitFor({ state: "attached" });
+    await lookUp("stopped");
+    await page.locator("#copies").getByText("n1 cannot be read.", { exact: true }).waitFor();
+    await add("figs", "");
+  } finally {
+    process.kill(n1, "SIGCONT");
+  }
+  await see(/^healthy/);
 }
 
 async function verdictIsWholeAndSilentFallbacksMayHaveHints() {
@@ -143,7 +200,7 @@ async function unansweredRequestsTimeOutAndTheirDataLooksStale() {
     await page.locator(`#${id}[data-stale^="Stale: last updated"]`).waitFor();
   }
   await nodeRow("n3").getByText("unknown").waitFor();
-  assert.equal(await page.locator("#charts").getByText("now", { exact: true }).count(), 0);
+  await page.locator("#charts").getByText("hints –").waitFor();
   // The requests that hang stay unanswered, so only a timeout can end them.
   await page.route("**/v1/**", route => route.continue());
   await staleSections.first().waitFor({ state: "detached" });
@@ -173,17 +230,40 @@ async function divergeInASplit() {
 async function storyComparesNeitherSilentSidesNorEarlierRuns() {
   await divergeInASplit();
   const right = await page.locator("#sides table").last().locator(".name").allInnerTexts();
-  for (const node of right) await inject(node, "kill");
-  await see(`The sides cannot be compared. ${right.join(", ")} cannot be read.`);
+  await inject(right[0], "kill");
+  await storyNamesOnly([right[0]]);
   await healAll();
   await see("Merged, and nothing was lost.");
 
-  const [owner] = await ownersOf("ann");
-  await inject(owner, "kill");
+  const closing = await narration.textContent();
+  await page.request.post(`${url}/v1/carts/ann/items?w=3`, { data: { sku: "later" } });
+  await page.locator("#sides").getByText("later").nth(2).waitFor();
+  await see("Merged, and nothing was lost.");
+  assert.equal(await narration.textContent(), closing);
+
+  const owners = await ownersOf("ann");
+  const fallbacks = NODES.filter(node => !owners.includes(node));
+  for (const fallback of fallbacks) await inject(fallback, "kill");
+  await storyNamesOnly(fallbacks);
   await press("Split the network");
-  await see(`The sides cannot be compared. ${owner} cannot be read.`);
   await press("Heal the network");
+  await healAll();
   await see("Follow the four steps");
+}
+
+async function longClocksFitAPhone() {
+  await page.route("**/copies/carts/ann", async route => {
+    const json = await (await route.fetch()).json();
+    for (const copy of json.copies) {
+      const entry = (/** @type {string} */ actor) => ({ node: copy.name, actor, counter: 1000 });
+      copy.clock?.push(...NODES.map(node => entry(`${copy.name} ${node}`)));
+    }
+    await route.fulfill({ json });
+  });
+  await press("Split the network");
+  await see("The clocks are concurrent.");
+  await assertFits();
+  await page.unrouteAll({ behavior: "ignoreErrors" });
   await healAll();
 }
 
@@ -192,7 +272,7 @@ async function mergeIsNotClaimedWithoutOwners() {
   await divergeInASplit();
   for (const owner of owners) await inject(owner, "kill");
   await press("Heal the network");
-  await see("The merge cannot be confirmed.");
+  await storyNamesOnly(owners);
 }
 
 async function storyStartsAgainInANewCluster() {
@@ -203,12 +283,35 @@ async function storyStartsAgainInANewCluster() {
   await page.unrouteAll({ behavior: "ignoreErrors" });
 }
 
-async function deadClusterIsHealedAfterAReload() {
+async function totalOutageIsDrawnAndOutlastsAReload() {
+  await page.goto(url);
+  await see("hints 0");
   for (const node of NODES) await inject(node, "kill");
+  await page.locator("#charts").getByText("no data").first().waitFor();
   assert.equal((await page.reload())?.status(), 200);
   await see("All nodes are killed. Press Heal all");
   await nodeRow("n5").getByText("killed").waitFor();
+  await lookUp("ann");
   await healAll();
+  await page.locator("#copies").getByText("× milk").first().waitFor();
+}
+
+/** Kills all nodes, runs a command, and restarts them. @param {string} script */
+async function whileAllAreKilled(script) {
+  for (const node of NODES) await inject(node, "kill");
+  execFileSync("sh", ["-ec", `for node in ${NODES.join(" ")}; do ${script}; done`]);
+  await healAll();
+}
+
+async function rollbackOfAllStoresIsCountedAsLost() {
+  await whileAllAreKilled("cp -R data/data/$node snapshot-$node");
+  await page.getByRole("switch", { name: "Shopper" }).click();
+  await see(/verified[1-9].*lost0/);
+  await page.getByRole("switch", { name: "Shopper" }).click();
+  await inject("n5", "kill");
+  await see(/lost–/);
+  await whileAllAreKilled("rm -r data/data/$node; mv snapshot-$node data/data/$node");
+  await page.locator("#tally .bad").getByText(/^[1-9]/).waitFor();
 }
 
 async function primesSurviveAReload() {
@@ -262,20 +365,24 @@ try {
     anyCartCanBeFilled,
     copyOfAPausedOwnerIsNotCurrent,
     additionGoesOnlyToTheShownCartAndCanBeRetried,
+    additionWithAnUnknownOutcomeCountsOnce,
     verdictIsWholeAndSilentFallbacksMayHaveHints,
+    focusStaysOnItsButton,
+    nodeThatIsStoppedFromOutsideHidesNoOther,
     nodeThatIsPausedInMidRequestFreezesNothing,
     unansweredRequestsTimeOutAndTheirDataLooksStale,
     cutOffNodesAnswerButAreNotConnected,
     storyComparesNeitherSilentSidesNorEarlierRuns,
+    longClocksFitAPhone,
     mergeIsNotClaimedWithoutOwners,
     storyStartsAgainInANewCluster,
-    deadClusterIsHealedAfterAReload,
+    totalOutageIsDrawnAndOutlastsAReload,
     primesSurviveAReload,
+    rollbackOfAllStoresIsCountedAsLost,
     joinedNodeIsShownAndNotSplit,
   ]) {
     await test();
-    const fits = await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth);
-    assert(fits, "the page is wider than a phone");
+    await assertFits();
     assert.deepEqual(errors, []);
     console.log(`the console: ${test.name}`);
   }
