@@ -31,7 +31,9 @@ fn every_form_that_clojure_prints_is_read() {
         ),
         ("[:a/b :1 a.b$fn__1 - -> nil?]", "[:a/b :1 a.b$fn__1 - -> nil?]"),
         ("#:db{:id 1, :a/b 2, 3 4}", "{3 4, :a/b 2, :db/id 1}"),
-        (r#"#object[java.lang.Object 0x1f "a@1f"]"#, r#"#object [java.lang.Object 31 "a@1f"]"#),
+        (r#"#object[java.lang.Object 0x1f "a@1f"]"#, r#"#object [java.lang.Object 0 "a@1f"]"#),
+        ("#{#object[A 0x1 1] #object[A 0x2 1]}", "#{#object [A 0 1]}"),
+        ("{[#object[A 0x1 1]] 2, [#object[A 0x2 1]] 2}", "{[#object [A 0 1]] 2}"),
         (r#"[#inst "soon" #'a/b #"\d\""]"#, r#"[#inst "soon" #'a/b #"\d\""]"#),
         ("^{:line 1} (1 #_ #_ 2 3 4 #_5)", "[1 4]"),
     ];
@@ -66,6 +68,7 @@ fn malformed_form_is_refused_with_its_cause() {
         ("##Infinity", "unknown `##Infinity`"),
         ("#<Object>", "unknown `#<`"),
         ("#{5 5N}", "the element 5 twice"),
+        ("{:a 1 :a #object[A 0x1 1]}", "the key a is given twice"),
         ("{:a 1 :a 2}", "the key a is given twice"),
         ("{:a}", "unexpected `}`"),
         ("[1)", "unexpected `)`"),

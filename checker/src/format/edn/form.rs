@@ -20,7 +20,7 @@ use crate::{
 
 /// Parses the next form; `None` if it is discarded with `#_`.
 pub(super) fn read(source: &mut Source<impl BufRead>) -> Result<Option<Value>, ReadError> {
-    Parser { first_line: source.line, source, depth: 0, values: 0 }.maybe_form()
+    Parser { first_line: source.line, source, depth: 0, values: 0, objects: 0 }.maybe_form()
 }
 
 /// Consumes whitespace, commas and comments, and returns the next byte without consuming it.
@@ -49,6 +49,9 @@ struct Parser<'a, R> {
     depth: usize,
     /// The number of values so far, as [`MAX_VALUES`] counts them.
     values: usize,
+    /// The number of `#object` tags so far. Distinct objects can print alike, so an element or a
+    /// key that contains one may be repeated.
+    objects: usize,
 }
 
 impl<R: BufRead> Parser<'_, R> {
@@ -112,7 +115,9 @@ impl<R: BufRead> Parser<'_, R> {
                 self.map(Some(&namespace))?
             }
             first if first.is_ascii_alphabetic() || first == b'=' || !first.is_ascii() => {
-                token::tagged(self.token(vec![first])?, self.form()?)
+                let tag = self.token(vec![first])?;
+                self.objects += usize::from(tag == "object");
+                token::tagged(tag, self.form()?)
             }
             other => return Err(self.syntax_error(&format!("unknown `#{}`", other.escape_ascii()))),
         }))
@@ -149,8 +154,10 @@ impl<R: BufRead> Parser<'_, R> {
 
     fn set(&mut self) -> Result<Value, ReadError> {
         let mut elements = BTreeSet::new();
-        while let Some(element) = self.maybe_element(b'}')? {
-            if let Some(twice) = elements.replace(element) {
+        while let (objects_before, Some(element)) = (self.objects, self.maybe_element(b'}')?) {
+            if let Some(twice) = elements.replace(element)
+                && self.objects == objects_before
+            {
                 return Err(self.syntax_error(&format!("a set has the element {twice:#} twice")));
             }
         }
@@ -160,7 +167,8 @@ impl<R: BufRead> Parser<'_, R> {
     /// Parses a map. Its keys get the `namespace` unless they have one.
     fn map(&mut self, namespace: Option<&str>) -> Result<Value, ReadError> {
         let mut entries = BTreeMap::new();
-        while let Some(mut key) = self.maybe_element(b'}')? {
+        while let (objects_before, Some(mut key)) = (self.objects, self.maybe_element(b'}')?) {
+            let has_object = self.objects > objects_before;
             if let Some(namespace) = namespace
                 && let Value::Keyword(name) | Value::Symbol(name) = &mut key
                 && !name.contains('/')
@@ -169,7 +177,7 @@ impl<R: BufRead> Parser<'_, R> {
                 *name = format!("{namespace}/{name}");
             }
             let value = self.form()?;
-            if entries.contains_key(&key) {
+            if entries.contains_key(&key) && !has_object {
                 let name = key.name().map_or_else(|| format!("{key:#}"), str::to_owned);
                 return Err(self.malformed(duplicate_key(&name)));
             }

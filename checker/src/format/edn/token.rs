@@ -88,7 +88,7 @@ fn with_radix(sign: &str, digits: &str, radix: u32) -> Option<Value> {
     Some(i64::try_from(number).map_or_else(|_| Value::Symbol(format!("{number}N")), Value::Int))
 }
 
-/// Returns a tagged value. Equal instants, and equal UUIDs, get one spelling.
+/// Returns a tagged value. Equal instants, UUIDs and Java objects get one spelling.
 pub(super) fn tagged(tag: String, mut value: Value) -> Value {
     if let Value::Text(text) = &mut value {
         if tag == "uuid" {
@@ -101,6 +101,13 @@ pub(super) fn tagged(tag: String, mut value: Value) -> Value {
                 *text = instant.to_string();
             }
         }
+    }
+    // Between the class and the text is the identity hash, which equal objects do not share.
+    if tag == "object"
+        && let Value::Vector(parts) = &mut value
+        && let [_, Value::Int(hash), _] = &mut parts[..]
+    {
+        *hash = 0;
     }
     Value::Tagged(tag, Box::new(value))
 }
