@@ -72,6 +72,18 @@ fn file_that_is_not_text_is_called_so() {
 }
 
 #[test]
+fn shifted_times_are_called_so() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (seconds, shift) in [(59, None), (244, Some(243))] {
+        let event = format!("{{:type :invoke :process 0 :f :read :time {seconds}000000000}}");
+        fs::write(&file, &event).expect("a history");
+        let (_, said) = check(file.path(), &["--checker", "set"]);
+        assert_eq!(said.contains("shifted: 0 s is 243 s in the file"), shift.is_some(), "{said}");
+        assert_eq!(results(event, &[])["time-shift-s"].as_i64(), shift);
+    }
+}
+
+#[test]
 fn directory_stands_for_its_history() {
     let dir = tempfile::tempdir().expect("a directory");
     let (code, said) = check(dir.path(), &[]);

@@ -63,6 +63,22 @@ impl HistoryFile {
 
     /// Streams the events. See [`read_events`].
     pub(crate) fn events(&self) -> Result<Events, ReadError> {
+        let mut origin = Origin::default();
+        Ok(Box::new(self.unshifted_events()?.map(move |mut event| {
+            if let Ok(event) = &mut event {
+                origin.shift(event);
+            }
+            event
+        })))
+    }
+
+    /// Returns the seconds that [`read_events`] subtracts from every time, so that times count from
+    /// the start of the run. It is 0 if no event with a time can be read.
+    pub fn time_shift_s(&self) -> i64 {
+        Origin::seconds(self.unshifted_events().into_iter().flatten().map_while(Result::ok))
+    }
+
+    fn unshifted_events(&self) -> Result<Events, ReadError> {
         let (format, reader) = self.open()?;
         Ok(match format {
             Format::JsonLines => until_error(JsonLines::new(reader), JsonLines::maybe_next),
@@ -132,12 +148,10 @@ fn until_error<P: 'static>(
     next: fn(&mut P) -> Result<Option<Event>, ReadError>,
 ) -> Events {
     let mut parser = Some(parser);
-    let mut origin = Origin::default();
     Box::new(std::iter::from_fn(move || {
-        let mut event = next(parser.as_mut()?).transpose();
-        match &mut event {
-            Some(Ok(event)) => origin.shift(event),
-            Some(Err(_)) | None => parser = None,
+        let event = next(parser.as_mut()?).transpose();
+        if !matches!(event, Some(Ok(_))) {
+            parser = None;
         }
         event
     }))

@@ -88,6 +88,21 @@ pub fn check_file(
     require: &[Required],
     on_violation: impl FnOnce(&str),
 ) -> serde_json::Result<Checked> {
+    let mut checked = run_checker(path, checker, require, on_violation)?;
+    let shift_s = file(path).time_shift_s();
+    if shift_s != 0 {
+        checked.summary.facts.push(("times", format!("shifted: 0 s is {shift_s} s in the file")));
+        checked.results["time-shift-s"] = shift_s.into();
+    }
+    Ok(checked)
+}
+
+fn run_checker(
+    path: &Path,
+    checker: Option<Checker>,
+    require: &[Required],
+    on_violation: impl FnOnce(&str),
+) -> serde_json::Result<Checked> {
     let record = Record::read(path, require);
     let is_cas = record.setup.workload.is_some_and(Workload::is_cas);
     let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
