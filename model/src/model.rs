@@ -216,6 +216,7 @@ impl State for World {
             tally.note(Witness::Quiet);
         }
         self.note_excused_losses(tally);
+        self.note_stopped_monitors(tally);
         self.note_budgets_and_tasks(tally);
     }
 

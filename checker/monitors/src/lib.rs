@@ -9,7 +9,7 @@ mod monitor;
 mod watcher;
 
 use monitor::Monitor;
-pub use monitor::{Finding, Id, Outcome, Request};
+pub use monitor::{Finding, Id, Judging, Outcome, Request};
 pub use watcher::Watcher;
 
 // Each file has a type `State` that implements `Monitor`.

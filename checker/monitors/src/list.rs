@@ -61,6 +61,18 @@ macro_rules! monitors {
                     $(Self::$file(state) => state.complete(request, outcome),)*
                 }
             }
+
+            fn complete_degraded(&mut self, request: &Request, outcome: &Outcome) -> Finding {
+                match self {
+                    $(Self::$file(state) => state.complete_degraded(request, outcome),)*
+                }
+            }
+
+            fn lose_disk(&mut self) -> Judging {
+                match self {
+                    $(Self::$file(state) => state.lose_disk(),)*
+                }
+            }
         }
     };
 }

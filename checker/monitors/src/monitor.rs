@@ -14,6 +14,26 @@ pub(crate) trait Monitor: Clone + Debug + Default + Eq + Hash {
 
     /// Called when that request ends.
     fn complete(&mut self, request: &Request, outcome: &Outcome) -> Finding;
+
+    /// Called instead of [`Self::complete`] for a read whose response says that it is degraded.
+    fn complete_degraded(&mut self, request: &Request, outcome: &Outcome) -> Finding {
+        self.complete(request, outcome)
+    }
+
+    /// Called when a disk that may store the key is lost, rolled back or corrupted, and before the
+    /// first request if the replicas have not converged since. One loss may cause several calls.
+    fn lose_disk(&mut self) -> Judging {
+        Judging::Continues
+    }
+}
+
+/// Whether a monitor judges its key after a lost disk.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Judging {
+    /// The guarantee covers the loss.
+    Continues,
+    /// The guarantee ends with the loss. Every verdict says so.
+    Stops,
 }
 
 /// The id of an item: a cart's addition or, in the model, a register's value.

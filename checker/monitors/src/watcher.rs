@@ -2,18 +2,25 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{AnyState, Finding, Guarantee, Outcome, Request};
+use crate::{AnyState, Finding, Guarantee, Judging, Outcome, Request};
 
 /// The monitors of one guarantee, one for each key.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Watcher {
     guarantee: Guarantee,
-    /// The monitor of each key; `None` after its first violation, or if it may have lost a copy.
-    keys: BTreeMap<Arc<str>, Option<AnyState>>,
+    keys: BTreeMap<Arc<str>, Key>,
     /// The open request of each client, with its key.
     open: BTreeMap<u64, (Arc<str>, Request)>,
     /// Whether a disk was lost, and the replicas have not converged since.
     is_recovering: bool,
+}
+
+/// The monitor of one key, or the reason why it has none.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+enum Key {
+    Judged(AnyState),
+    Violated,
+    Stopped,
 }
 
 impl Watcher {
@@ -27,38 +34,63 @@ impl Watcher {
         self.guarantee
     }
 
+    /// Returns the number of keys whose monitors have stopped judging after a lost disk.
+    pub fn stopped_count(&self) -> u64 {
+        self.keys.values().filter(|key| **key == Key::Stopped).count() as u64
+    }
+
     /// Takes a request that a client begins.
     pub fn invoke(&mut self, key: &str, request: Request) {
         let key = Arc::<str>::from(key);
-        let new = || if self.is_recovering { None } else { Some(AnyState::new(self.guarantee)) };
-        if let Some(state) = self.keys.entry(key.clone()).or_insert_with(new) {
+        let entry = self.keys.entry(key.clone()).or_insert_with(|| {
+            let mut new = Key::Judged(AnyState::new(self.guarantee));
+            if self.is_recovering {
+                new.lose_disk();
+            }
+            new
+        });
+        if let Key::Judged(state) = entry {
             state.invoke(&request);
             self.open.insert(request.client, (key, request));
         }
     }
 
-    /// Takes the outcome of a client's open request, if it has one.
-    pub fn complete(&mut self, client: u64, outcome: &Outcome) -> Finding {
+    /// Takes the outcome of a client's open request, if it has one. Only a read can be degraded.
+    pub fn complete(&mut self, client: u64, outcome: &Outcome, is_degraded: bool) -> Finding {
         let Some((key, request)) = self.open.remove(&client) else { return Finding::Nothing };
-        let Some(Some(state)) = self.keys.get_mut(&key) else { return Finding::Nothing };
-        let finding = state.complete(&request, outcome);
+        let Some(Key::Judged(state)) = self.keys.get_mut(&key) else { return Finding::Nothing };
+        let finding = if is_degraded {
+            state.complete_degraded(&request, outcome)
+        } else {
+            state.complete(&request, outcome)
+        };
         if matches!(finding, Finding::Violated { .. }) {
-            self.keys.insert(key, None);
+            self.keys.insert(key, Key::Violated);
         }
         finding
     }
 
-    /// Stops judging the keys that a lost disk may have stored: those that have been used so far,
-    /// and those that are first used before [`Self::converge`]. No monitor thus has to know how
-    /// many copies an item had.
+    /// Reports a lost disk to the monitors of the keys that it may have stored: those that have
+    /// been used so far, and those that are first used before [`Self::converge`].
     pub fn lose_disk(&mut self) {
-        self.keys.values_mut().for_each(|state| *state = None);
-        self.open.clear();
+        self.keys.values_mut().for_each(Key::lose_disk);
+        // Requests that no monitor awaits would only multiply the model's states.
+        self.open.retain(|_, (key, _)| self.keys[&*key] != Key::Stopped);
         self.is_recovering = true;
     }
 
     /// Notes that all lost disks have been replaced, and that the replicas have converged.
     pub fn converge(&mut self) {
         self.is_recovering = false;
+    }
+}
+
+impl Key {
+    fn lose_disk(&mut self) {
+        if let Self::Judged(state) = self
+            && state.lose_disk() == Judging::Stops
+        {
+            *self = Self::Stopped;
+        }
     }
 }

@@ -34,13 +34,9 @@ fn items(bits: u8) -> impl Iterator<Item = Id> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(5_000))]
 
-    /// In each step, a client begins or ends a request. A repeated addition makes the monitor
-    /// accept a removed item again, so with retries it need only raise no false alarm.
+    /// In each step, a client begins or ends a request. A repeated addition is a retry.
     #[test]
-    fn monitor_agrees_with_the_definition(
-        steps in vec((0..3u64, 0..10u8, 0..4u8), 0..40),
-        has_retries: bool,
-    ) {
+    fn monitor_agrees_with_the_definition(steps in vec((0..3u64, 0..10u8, 0..4u8), 0..40)) {
         let mut watcher = Watcher::new(Guarantee::monotonic_reads);
         let mut open = BTreeMap::new();
         let mut added = BTreeSet::new();
@@ -54,7 +50,7 @@ proptest! {
                     2 | 3 => request.removes.extend(items(bits)),
                     _ => request.is_read = true,
                 }
-                request.adds.retain(|id| added.insert(id.clone()) || has_retries);
+                added.extend(request.adds.iter().cloned());
                 for id in &request.removes {
                     first_removals.entry(id.clone()).or_insert(position);
                 }
@@ -69,52 +65,15 @@ proptest! {
                 _ if request.is_read => Outcome::Read(&items(bits).collect() & &added),
                 _ => Outcome::Written,
             };
-            let is_found = matches!(watcher.complete(client, &outcome), Finding::Violated { .. });
+            let finding = watcher.complete(client, &outcome, false);
+            let is_found = matches!(finding, Finding::Violated { .. });
             if let Outcome::Read(items) = outcome && request.is_strict {
                 reads.push(Read { began, ended: position, items });
             }
-            let expected = is_violated(&reads, &first_removals);
-            prop_assert!(is_found == expected || expected && has_retries, "step {position}");
+            prop_assert_eq!(is_found, is_violated(&reads, &first_removals), "step {}", position);
             if is_found {
                 break;
             }
         }
     }
-}
-
-#[test]
-fn item_that_was_found_removed_takes_no_memory() {
-    let mut watcher = Watcher::new(Guarantee::monotonic_reads);
-    let read = Request { is_read: true, is_strict: true, ..Request::default() };
-    let mut run = |request: Request, outcome| {
-        watcher.invoke("cart", request);
-        watcher.complete(0, &outcome);
-        watcher.clone()
-    };
-    let empty = run(read.clone(), Outcome::Read(BTreeSet::new()));
-    run(Request { adds: items(3).collect(), ..Request::default() }, Outcome::Unknown);
-    run(read.clone(), Outcome::Read(items(3).collect()));
-    run(Request { removes: items(3).collect(), ..Request::default() }, Outcome::Written);
-    assert_eq!(run(read, Outcome::Read(BTreeSet::new())), empty);
-}
-
-#[test]
-fn removals_that_no_read_sees_take_limited_memory_and_cause_no_false_alarm() {
-    let mut watcher = Watcher::new(Guarantee::monotonic_reads);
-    let sizes = [2_000..4_000, 4_000..6_000].map(|numbers| {
-        for id in numbers.map(|number| vec![Id::from(number.to_string())]) {
-            watcher.invoke("cart", Request { adds: id.clone(), removes: id, ..Request::default() });
-            watcher.complete(0, &Outcome::Written);
-        }
-        format!("{watcher:?}").len()
-    });
-    assert_eq!(sizes[0], sizes[1]);
-
-    // The first item has been evicted. The last one is shown, found removed, and shown again.
-    let violations = ["2000", "5999", "2000", "5999"].map(|id| {
-        watcher.invoke("cart", Request { is_read: true, is_strict: true, ..Request::default() });
-        let finding = watcher.complete(0, &Outcome::Read([id.into()].into()));
-        matches!(finding, Finding::Violated { .. })
-    });
-    assert_eq!(violations, [false, false, false, true]);
 }

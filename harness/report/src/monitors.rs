@@ -17,11 +17,13 @@ use super::{
 pub(crate) fn property(found: &Monitored, is_conclusive: bool) -> Property {
     let claim = found.guarantee.name();
     let violations = found.violations.len() as u64;
-    Property::new(
+    let mut property = Property::new(
         claim,
         Evidence { violations, checked: found.checked_count, noun: "request", is_conclusive },
         format!("\"{claim}\" failed in {}", counted(violations, "cart")),
-    )
+    );
+    property.sentence += &Monitored::stopped_clause(found.stopped_count);
+    property
 }
 
 /// Adds a monitor's violations to the other anomalies. If there are any, it reads the history.

@@ -207,11 +207,12 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
 fn report_monitors<'a>(names: impl Iterator<Item = &'a str>, exercised: &Exercised) -> bool {
     let mut are_exercised = true;
     for name in names {
-        if let Some(count @ 1..) = exercised.get(name) {
-            say(&format!("  monitor  {name}: held in {count} requests"));
-        } else {
-            say(&format!("unknown: no request exercised '{name}'"));
-            are_exercised = false;
+        match exercised.describe(name) {
+            Ok(held) => say(&format!("  monitor  {held}")),
+            Err(doubt) => {
+                say(&format!("unknown: {doubt}"));
+                are_exercised = false;
+            }
         }
     }
     are_exercised

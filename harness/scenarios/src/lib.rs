@@ -30,7 +30,7 @@ pub use args::{SeedRange, SimulateArgs, run};
 pub use draw::buckets::{BucketQuorums, RequestQuorums};
 pub use draw::driver_limits::STORE_EVERY;
 pub use explain::explain;
-pub use judge::shares::Shares;
+pub use judge::{monitors::Exercised, shares::Shares};
 pub use mutants::{Kill, kill_all};
 pub use play::{Failure, Kind, Played, play, play_recorded, play_watching, play_with_proposers};
 pub use scenario::{ClientPlan, ClusterPlan, Fork, Scenario};

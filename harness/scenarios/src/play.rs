@@ -216,7 +216,7 @@ pub(super) fn play_with(
     let history = recorder.into_history();
     let mut faults = Vec::new();
     let mut shares = Shares::default();
-    let mut exercised = Exercised::new();
+    let mut exercised = Exercised::default();
     let mut behaviour = cluster.simulation().behaviour().cloned();
     let failure = match run {
         Err(panic) => {
@@ -240,9 +240,7 @@ pub(super) fn play_with(
             let judgement = Judgement::of(&history);
             shares = Shares::of(&availability.writes, &intervals, &judgement, simulation.counts());
             if let Judgement::Carts(judged) = &judgement {
-                for found in &judged.monitors {
-                    exercised.insert(found.guarantee.name(), found.checked_count);
-                }
+                exercised = Exercised::new(&judged.monitors);
             }
             first_finding(scenario, &history, judgement, availability.refused)
         }

@@ -199,9 +199,7 @@ impl Summary {
         self.lasted += result.lasted;
         self.counts = self.counts.and(result.counts);
         self.shares += result.shares;
-        for (name, count) in result.exercised {
-            *self.exercised.entry(name).or_default() += count;
-        }
+        self.exercised.merge(result.exercised);
         for (name, count) in result.faults {
             *self.faults.entry(name).or_default() += count;
         }

@@ -195,6 +195,9 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
 fn verdict(check: &Check, worst: Outcome, ticks: &Ticks, is_violated: bool) -> &'static str {
     match worst {
         Outcome::Holds if check.mutant.is_some() => "the mutant is caught",
+        Outcome::Holds if ticks.has_stopped_monitor() => {
+            "no violation found, but a monitor stopped judging"
+        }
         Outcome::Holds if ticks.has_losses() => "no violation found, but an excused loss occurred",
         Outcome::Holds => "no violation found",
         Outcome::Violated if check.mutant.is_some() => "the mutant is not caught as declared",

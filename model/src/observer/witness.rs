@@ -209,6 +209,8 @@ impl Witness {
 pub struct Witnesses {
     counts: [u64; Witness::ALL.len()],
     pub(super) exercised: PropertySet,
+    /// The monitors that stopped judging on some path.
+    pub(crate) stopped: PropertySet,
     /// The minimum of each remaining budget over all states.
     pub(crate) min_left: Budgets,
     /// The tasks that began on some path, as a set of `Op::bit`s.
@@ -220,6 +222,7 @@ impl Default for Witnesses {
         Self {
             counts: [0; Witness::ALL.len()],
             exercised: PropertySet::default(),
+            stopped: PropertySet::default(),
             min_left: Budgets::MAX,
             begun: 0,
         }
@@ -246,6 +249,7 @@ impl Witnesses {
     pub(crate) fn add(&mut self, other: &Self) {
         self.counts.iter_mut().zip(&other.counts).for_each(|(mine, other)| *mine += other);
         self.exercised |= other.exercised;
+        self.stopped |= other.stopped;
         self.min_left.lower_to(other.min_left);
         self.begun |= other.begun;
     }

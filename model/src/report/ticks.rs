@@ -25,6 +25,8 @@ pub(crate) struct Ticks {
     earned: PropertySet,
     /// The scenarios in which each kind of excused loss occurred.
     losses: BTreeMap<Witness, Vec<String>>,
+    /// The scenarios in which each monitor stopped judging, and so earned no tick.
+    stopped: BTreeMap<Property, Vec<String>>,
 }
 
 impl Ticks {
@@ -41,6 +43,10 @@ impl Ticks {
             if has_loss && property == DURABILITY {
                 continue;
             }
+            if report.witnesses.stopped.contains(property) {
+                self.stopped.entry(property).or_default().push(scenario.to_string());
+                continue;
+            }
             if !self.checked.contains(&property) {
                 self.checked.push(property);
             }
@@ -54,6 +60,11 @@ impl Ticks {
     /// Whether any run lost an acknowledged write.
     pub(crate) fn has_losses(&self) -> bool {
         !self.losses.is_empty()
+    }
+
+    /// Whether a monitor stopped judging in any run.
+    pub(crate) fn has_stopped_monitor(&self) -> bool {
+        !self.stopped.is_empty()
     }
 
     /// Writes the ticks, and counts the other properties. `verbose` lists all with their meanings.
@@ -78,8 +89,13 @@ impl Ticks {
         }
     }
 
-    /// Writes the excused losses, if there are any, and how to get a trace of one.
+    /// Writes the monitors that stopped judging, the excused losses, and how to get a trace of one.
     pub(crate) fn write_losses(&self, out: &mut dyn Write) -> io::Result<()> {
+        for (monitor, scenarios) in &self.stopped {
+            let scenarios = scenarios.join(", ");
+            let text = format!("`{monitor}` stopped judging after a lost disk ({scenarios}).");
+            writeln!(out, "\n{}", wrap(text.split(' '), ""))?;
+        }
         if !self.has_losses() {
             return Ok(());
         }

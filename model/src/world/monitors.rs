@@ -8,7 +8,7 @@ use cartwheel_properties::id_of;
 use cartwheel_protocol::{bucket::Kind, object::Object};
 
 use crate::{
-    observer::Observer,
+    observer::{Observer, Witnesses},
     property::Property,
     world::{
         World,
@@ -51,10 +51,16 @@ impl World {
     }
 
     /// Tells the monitors what the store returned to a read.
-    pub(super) fn monitor_read(&mut self, op: Op, object: &Object, observer: &mut dyn Observer) {
+    pub(super) fn monitor_read(
+        &mut self,
+        op: Op,
+        object: &Object,
+        is_degraded: bool,
+        observer: &mut dyn Observer,
+    ) {
         if !self.ghost.watchers.is_empty() {
             let items = object.entries().iter().map(|(_, entry)| item(id_of(entry)));
-            self.monitor_completion(op, &Outcome::Read(items.collect()), observer);
+            self.monitor_completion(op, &Outcome::Read(items.collect()), is_degraded, observer);
         }
     }
 
@@ -63,18 +69,26 @@ impl World {
         &mut self,
         op: Op,
         outcome: &Outcome,
+        is_degraded: bool,
         observer: &mut dyn Observer,
     ) {
         for at in 0..self.ghost.watchers.len() {
             let ghost = self.ghost.make_mut();
             let property = Property::Monitored(ghost.watchers[at].guarantee());
-            match ghost.watchers[at].complete(op.client.into(), outcome) {
+            match ghost.watchers[at].complete(op.client.into(), outcome, is_degraded) {
                 Finding::Nothing => {}
                 Finding::Holds => observer.exercise(property.into()),
                 Finding::Violated { why, .. } => {
                     ghost.violate(property, format!("In {op}, {why}."))
                 }
             }
+        }
+    }
+
+    /// Notes the monitors that have stopped judging a key.
+    pub(crate) fn note_stopped_monitors(&self, tally: &mut Witnesses) {
+        for watcher in self.ghost.watchers.iter().filter(|it| it.stopped_count() > 0) {
+            tally.stopped |= Property::Monitored(watcher.guarantee());
         }
     }
 }

@@ -87,6 +87,14 @@ fn a_monitor_that_no_request_exercises_is_no_pass() {
 }
 
 #[test]
+fn a_monitor_that_stops_at_a_lost_disk_gets_no_tick() {
+    let (outcome, said) = check("monotonic-reads", &["owners=2", "r=2", "wipe=1"]);
+    assert_eq!(outcome, Outcome::Holds, "{said}");
+    assert!(said.contains("`strict reads are monotonic` stopped judging"), "{said}");
+    assert!(!said.contains("✓ strict reads are monotonic"), "{said}");
+}
+
+#[test]
 fn a_monitor_takes_the_loser_of_last_write_wins_for_removed() {
     let overrides = [
         "require=strict reads are monotonic",

@@ -8,6 +8,8 @@ use cartwheel_checker::{
 use cartwheel_monitors::{Finding, Guarantee, Id, Outcome, Request, Watcher};
 use serde::{Serialize, Serializer};
 
+use crate::words::counted;
+
 /// What the monitor of one guarantee found in a history.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -17,6 +19,8 @@ pub struct Monitored {
     pub guarantee: Guarantee,
     /// The number of requests that exercised it and met it, besides the final reads.
     pub checked_count: u64,
+    /// The number of carts that the monitor stopped judging after a lost disk.
+    pub stopped_count: u64,
     /// The first violation in each cart, in the order of the history.
     pub violations: Vec<MonitorViolation>,
 }
@@ -40,7 +44,8 @@ pub struct MonitorViolation {
 impl Monitored {
     /// Runs a monitor up to the first malformed invocation, which the workload's checker reports.
     pub(super) fn new(guarantee: Guarantee, events: impl Iterator<Item = Event>) -> Self {
-        let mut found = Self { guarantee, checked_count: 0, violations: Vec::new() };
+        let mut found =
+            Self { guarantee, checked_count: 0, stopped_count: 0, violations: Vec::new() };
         let mut watcher = Watcher::new(guarantee);
         // The cart of each client's open request, and whether that is a final read.
         let mut open = BTreeMap::new();
@@ -72,7 +77,9 @@ impl Monitored {
                 (EventType::Fail, _) => Outcome::Failed,
                 _ => Outcome::Unknown,
             };
-            match watcher.complete(client, &outcome) {
+            let is_degraded = matches!(outcome, Outcome::Read(_))
+                && event.shown.as_ref().is_some_and(|shown| shown.is_degraded);
+            match watcher.complete(client, &outcome, is_degraded) {
                 Finding::Nothing => {}
                 // Replicas that have converged would meet almost any guarantee.
                 Finding::Holds => found.checked_count += u64::from(!is_final && !event.final_read),
@@ -85,7 +92,16 @@ impl Monitored {
                 }),
             }
         }
+        found.stopped_count = watcher.stopped_count();
         found
+    }
+
+    /// Returns the clause that follows a monitor's verdict if it stopped judging any carts.
+    pub fn stopped_clause(carts: u64) -> String {
+        if carts == 0 {
+            return String::new();
+        }
+        format!("; stopped judging {} after a lost disk", counted(carts, "cart"))
     }
 
     /// Returns the verdict, which is unknown if no request exercised the guarantee.
@@ -169,6 +185,7 @@ mod tests {
             ("+a ? ?a", Verdict::Unknown),
             ("+a ?a -a ?", Verdict::Valid),
             ("+a ?a -a ? ?a", Verdict::Invalid),
+            ("+a ?a -a ? +a ?a", Verdict::Invalid),
             ("+a ?a kill join ?", Verdict::Invalid),
             ("+a ?a ? wipe", Verdict::Invalid),
             ("+a ?a wipe quiet ?", Verdict::Unknown),

@@ -9,12 +9,54 @@ use cartwheel_campaign::{
 };
 use cartwheel_monitors::Guarantee;
 use cartwheel_simulator::{Property, Subject};
+use serde::{Deserialize, Serialize};
 
 use super::subject;
 use crate::{Failure, Kind, Scenario};
 
-/// The number of requests that exercised each monitor and met it, by its name.
-pub(crate) type Exercised = BTreeMap<&'static str, u64>;
+/// How much each monitor has judged in some runs, by its name.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Exercised(BTreeMap<String, Counts>);
+
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+struct Counts {
+    held_requests: u64,
+    stopped_carts: u64,
+}
+
+impl Exercised {
+    /// Returns the counts of one history.
+    pub(crate) fn new(monitors: &[Monitored]) -> Self {
+        let counts = monitors.iter().map(|it| {
+            let counts =
+                Counts { held_requests: it.checked_count, stopped_carts: it.stopped_count };
+            (it.guarantee.name().to_owned(), counts)
+        });
+        Self(counts.collect())
+    }
+
+    /// Adds the counts of other runs.
+    pub fn merge(&mut self, other: Self) {
+        for (name, counts) in other.0 {
+            let sum = self.0.entry(name).or_default();
+            sum.held_requests += counts.held_requests;
+            sum.stopped_carts += counts.stopped_carts;
+        }
+    }
+
+    /// Says how often a monitor held, and whether it stopped judging.
+    ///
+    /// # Errors
+    /// Says that no request exercised it, which is no pass.
+    pub fn describe(&self, name: &str) -> Result<String, String> {
+        let Counts { held_requests, stopped_carts } = self.0.get(name).copied().unwrap_or_default();
+        let stopped = Monitored::stopped_clause(stopped_carts);
+        if held_requests == 0 {
+            return Err(format!("no request exercised '{name}'{stopped}"));
+        }
+        Ok(format!("{name}: held in {held_requests} requests{stopped}"))
+    }
+}
 
 /// Parses the name of a monitor.
 pub(crate) fn parse_monitor(name: &str) -> Result<Guarantee, String> {
