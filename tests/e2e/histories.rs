@@ -72,6 +72,15 @@ fn file_that_is_not_text_is_called_so() {
 }
 
 #[test]
+fn availability_is_not_judged_if_a_line_is_lost() {
+    let mut lines: Vec<_> = CARTS.lines().collect();
+    let acknowledges = |line: &&str| line.contains(r#""type":"ok""#) && line.contains(r#""add""#);
+    lines.remove(lines.iter().position(acknowledges).expect("an acknowledged addition"));
+    let found = results(lines.join("\n"), &["--checker", "writable"]);
+    assert_eq!(found["not-judged"], "the history has lost an event", "{found}");
+}
+
+#[test]
 fn shifted_times_are_called_so() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (seconds, shift) in [(59, None), (244, Some(243))] {

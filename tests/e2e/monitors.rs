@@ -69,6 +69,34 @@ fn scenario_fails_only_if_it_requires_the_monitor() {
 }
 
 #[test]
+fn verdict_says_that_the_monitor_stopped_judging() {
+    let flags = "--on simulator --nemesis wipe --time-limit 10s --carts 2";
+    judge(flags, 0, "checked; stopped judging");
+}
+
+#[test]
+fn history_that_has_lost_a_line_is_unknown() {
+    let item = r#"{"add_id":"a1","sku":"milk","quantity":1}"#;
+    let items = format!("[{item}]");
+    let mut lines = Vec::new();
+    for (f, value) in [("add", item), ("read", &items), ("cancel", r#"["a1"]"#), ("read", "[]")] {
+        lines.extend(["invoke", "ok"].map(|kind| {
+            let value = if (kind, f) == ("invoke", "read") { "null" } else { value };
+            format!(
+                r#"{{"process":0,"type":"{kind}","f":"{f}","value":["a",{value}],"strict":true}}"#
+            )
+        }));
+    }
+
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for lost in 0..lines.len() {
+        fs::write(&file, [&lines[..lost], &lines[lost + 1..]].concat().join("\n")).expect("a file");
+        let (code, said) = cartwheel(&["check", &file.path().to_string_lossy(), "--require", NAME]);
+        assert_eq!(code, 2, "without line {lost}: {said}");
+    }
+}
+
+#[test]
 fn campaign_is_valid_only_if_it_exercised_the_monitor() {
     let flags = "--on simulator --nemesis none --time-limit 3s --carts 2";
     judge(flags, 0, &format!("✓ {NAME}"));

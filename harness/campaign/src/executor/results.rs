@@ -43,6 +43,11 @@ pub trait Check: Serialize {
 
     /// Makes stale reads violations, if the checker allows them by default.
     fn require_fresh_reads(&mut self) {}
+
+    /// Whether the checker refused the history as one of carts, which monitors then cannot judge.
+    fn has_refused_carts(&self) -> bool {
+        false
+    }
 }
 
 /// A checker's verdict and main counts.
@@ -195,6 +200,11 @@ impl Check for cart::Results {
 
     fn require_fresh_reads(&mut self) {
         Self::require_fresh_reads(self);
+    }
+
+    fn has_refused_carts(&self) -> bool {
+        // The results of any other history count each kind of operation, even if it never occurs.
+        self.ops.is_empty()
     }
 }
 

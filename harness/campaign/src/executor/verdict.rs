@@ -349,7 +349,12 @@ impl Record {
         let mut unreadable = None;
         let mut gaps = setup.max_write_gap_ms.map(Gaps::new);
         let events = events.map_while(|event| event.map_err(|why| unreadable = Some(why)).ok());
+        let mut last_index = 0;
+        let mut has_lost_event = false;
         let events = events.inspect(|event| {
+            let index = event.borrow().index;
+            has_lost_event |= index.saturating_sub(last_index) > 1;
+            last_index = index;
             if let Some(parsed) = parse(event.borrow(), END) {
                 ending = parsed;
             }
@@ -376,8 +381,15 @@ impl Record {
             *found = Writable { after_overload: found.after_overload, ..Writable::unjudged(why) };
         }
 
+        // The lost event may have been an acknowledgement, or the fault that excuses a failure.
+        let mut write_gap = gaps.map(Gaps::judge);
+        if has_lost_event {
+            let why = "the history has lost an event";
+            writable = writable.map(|_| Writable::unjudged(why));
+            write_gap.iter_mut().for_each(|found| found.doubt(why));
+        }
+
         // A stall is recorded only when it is over, so an incomplete history may lack an excuse.
-        let write_gap = gaps.map(Gaps::judge);
         Ok(match unreadable.map_or(ending, |error| Err(error.to_string())) {
             Ok(ending) => Self { setup, ending, writable, write_gap, ..Self::default() },
             Err(error) => {
@@ -401,7 +413,10 @@ impl<C: Check> Judged<C> {
         let needs_availability = record.setup.require.contains(&Required::Availability);
         let always_writable =
             if needs_availability { Some(record.availability()) } else { record.writable };
-        let Record { setup, mut ending, monitors, error: malformed, .. } = record;
+        let Record { setup, mut ending, mut monitors, error: malformed, .. } = record;
+        if check.has_refused_carts() {
+            monitors.clear();
+        }
         if setup.fresh_reads {
             check.require_fresh_reads();
         }
