@@ -178,7 +178,7 @@ mod tests {
         let search = Job::Exhaust { preset, max_states: 1 };
         assert_eq!(search.first_new_step(&[2, 1, 1], &[1, 2]), None);
         assert_eq!(search.first_new_step(&[2, 3], &[1, 2]), Some(1));
-        let simulation = Job::Simulate { seed: 1, fork: None };
+        let simulation = Job::Simulate { seed: 1, fork: None, require: Vec::new() };
         assert_eq!(simulation.first_new_step(&[2, 1], &[1, 2]), Some(0));
         assert_eq!(simulation.first_new_step(&[1, 2, 2], &[1, 2]), Some(2));
     }

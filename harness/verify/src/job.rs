@@ -12,13 +12,13 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_scenarios::{Fork, Scenario, Seed};
+use cartwheel_scenarios::{Exercised, Fork, Scenario, Seed};
 use serde::{Deserialize, Serialize};
 
 use crate::verdict::Failure;
 
 /// The version of the protocol, which a worker prints as its first line.
-pub(crate) const VERSION: &str = "cartwheel-verify worker 5";
+pub(crate) const VERSION: &str = "cartwheel-verify worker 6";
 
 /// A preset with its text, so that a baseline explores the same one whatever its own files say.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -41,8 +41,8 @@ pub(crate) enum Job {
     Walk { preset: PresetText, seed: u64, steps: u64 },
     /// The path of a counterexample, as the index of each action among the enabled ones.
     Path { preset: PresetText, indices: Vec<usize> },
-    /// The simulated cluster of a seed.
-    Simulate { seed: u64, fork: Option<Fork> },
+    /// The simulated cluster of a seed, judged also by the monitors with these names.
+    Simulate { seed: u64, fork: Option<Fork>, require: Vec<String> },
     /// A saved or shrunk simulated cluster.
     Replay(Box<Scenario>),
     /// Every state of the atomic register's preset of this name. Its steps are not recorded.
@@ -64,8 +64,8 @@ pub(crate) enum Record {
 /// A request to a worker.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) enum Request {
-    /// List the built-in presets for a change that concerns these subjects and adds these presets.
-    List { subjects: Vec<String>, added: Vec<String> },
+    /// List the built-in presets for a change that concerns these subjects and these presets.
+    List { subjects: Vec<String>, added: Vec<String>, changed: Vec<String> },
     /// Draw a preset.
     Draw { seed: u64, number: u64 },
     /// Run a job. An exhaustive search is cut short after `within`.
@@ -112,6 +112,8 @@ pub(crate) struct Catalogue {
     pub(crate) variants: Vec<(Job, u64)>,
     /// The presets that accept N = 3, with that override. Those of the changed subjects come last.
     pub(crate) three_owners: Vec<PresetText>,
+    /// The names of the monitors that the changed presets require.
+    pub(crate) monitors: Vec<String>,
 }
 
 /// The result of a job.
@@ -133,6 +135,8 @@ pub(crate) struct Outcome {
     pub(crate) description: Vec<String>,
     /// The virtual time of that step, in microseconds.
     pub(crate) described_at_us: u64,
+    /// How much the monitors of a simulation have judged.
+    pub(crate) exercised: Exercised,
 }
 
 impl Reply {
@@ -185,7 +189,7 @@ impl fmt::Display for Job {
                 write!(f, "preset {}", preset.name)?;
                 preset.overrides.iter().try_for_each(|line| write!(f, " {line}"))
             }
-            Self::Simulate { seed, fork } => {
+            Self::Simulate { seed, fork, .. } => {
                 write!(f, "simulator seed {}", Seed { number: *seed, fork: *fork })
             }
             Self::Replay(scenario) => write!(f, "simulator scenario {}", scenario.seed),

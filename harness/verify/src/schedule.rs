@@ -376,7 +376,7 @@ impl Schedule {
             Lane::Drawn => return (lane, Task::Draw(number)),
             Lane::Seeds => {
                 let stride = if self.is_driver_only { STORE_EVERY } else { 1 };
-                Job::Simulate { seed: (first + number) * stride, fork: None }
+                self.simulation((first + number) * stride, None)
             }
             Lane::Saved => Job::Replay(Box::new(self.saved.pop().expect("the lane is open"))),
             Lane::DeeperWalks => {
@@ -387,10 +387,14 @@ impl Schedule {
             Lane::Forks => {
                 let (seed, fork) = self.forks.pop_front().expect("the lane is open");
                 self.forks.push_back((seed, Fork { number: fork.number + 1, ..fork }));
-                Job::Simulate { seed, fork: Some(fork) }
+                self.simulation(seed, Some(fork))
             }
         };
         (lane, Task::Run(job))
+    }
+
+    fn simulation(&self, seed: u64, fork: Option<Fork>) -> Job {
+        Job::Simulate { seed, fork, require: self.catalogue.monitors.clone() }
     }
 
     fn next_search(&mut self, lane: Lane) -> Job {

@@ -1,6 +1,7 @@
 //! The worker: the only part of this crate that runs the core.
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     panic::{self, AssertUnwindSafe, catch_unwind},
     path::Path,
@@ -24,7 +25,7 @@ use cartwheel_model::{
         shortest,
     },
     presets::{Preset, Subject, drawn::draw, enumerated},
-    property::{Behaviour, panics},
+    property::{Behaviour, Property, panics},
     reduction::Reductions,
 };
 use cartwheel_scenarios::{Seed, Shrinking, play, play_recorded};
@@ -84,12 +85,15 @@ pub(crate) fn serve() -> ! {
 }
 
 fn send(reply: &Reply) {
-    say!("{}", serde_json::to_string(reply).expect("a reply has no maps"));
+    say!("{}", serde_json::to_string(reply).expect("the keys of a reply are strings"));
 }
 
 fn answer(request: Request) -> anyhow::Result<Reply> {
     Ok(match request {
-        Request::List { subjects, added } => Reply::Listed(catalogue(&subjects, &added)),
+        Request::List { subjects, added, changed } => {
+            let monitors = required_monitors(&changed);
+            Reply::Listed(Catalogue { monitors, ..catalogue(&subjects, &added) })
+        }
         Request::Draw { seed, number } => Reply::Drawn(text_of(&draw(seed, number))),
         Request::Run { job: Job::Atomic(name), .. } => Reply::Ran(run_atomic(&name)?),
         Request::Run { job, record, within } => Reply::Ran(run(&job, record, within)?),
@@ -178,6 +182,14 @@ fn catalogue(subjects: &[String], added: &[String]) -> Catalogue {
     catalogue
 }
 
+/// Returns the names of the monitors that these built-in presets require.
+fn required_monitors(presets: &[String]) -> Vec<String> {
+    let presets = presets.iter().filter_map(|name| Preset::named(name));
+    let mut properties: BTreeSet<Property> = presets.flat_map(|it| it.properties()).collect();
+    properties.retain(|property| matches!(property, Property::Monitored(_)));
+    properties.iter().map(Property::to_string).collect()
+}
+
 /// Returns limits that stop a growing search before the worker counts as out of memory.
 fn limits(states: u64, time: Duration) -> Limits {
     Limits { states, memory_bytes: MAX_MEMORY_BYTES / 2, time }
@@ -215,6 +227,7 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
     } else {
         let played = play_recorded(&scenario_of(job), None, behaviour);
         behaviour = played.behaviour;
+        outcome.exercised = played.exercised;
         if let Some(behaviour) = &behaviour {
             outcome.description.clone_from(&behaviour.description);
             outcome.described_at_us = behaviour.described_at_us;
@@ -293,7 +306,10 @@ fn explore(
 
 fn scenario_of(job: &Job) -> cartwheel_scenarios::Scenario {
     match job {
-        Job::Simulate { seed, fork } => Seed { number: *seed, fork: *fork }.scenario(),
+        Job::Simulate { seed, fork, require } => {
+            let scenario = Seed { number: *seed, fork: *fork }.scenario();
+            cartwheel_scenarios::Scenario { require: require.iter().cloned().collect(), ..scenario }
+        }
         Job::Replay(scenario) => (**scenario).clone(),
         Job::Exhaust { .. }
         | Job::Shallow { .. }
@@ -382,6 +398,13 @@ fn explain_simulation(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn simulation_runs_the_monitors_of_changed_presets() {
+        let require = required_monitors(&["monotonic-reads", "hints", "deleted"].map(String::from));
+        let scenario = scenario_of(&Job::Simulate { seed: 1, fork: None, require });
+        assert_eq!(Vec::from_iter(scenario.require), ["strict reads are monotonic"]);
+    }
 
     #[test]
     fn added_presets_get_each_single_fault_within_one_budget() {
