@@ -1,77 +1,100 @@
-// The script of the shop's pages. Their forms also work without it, but lack these safeguards.
+// Sends the cart's forms without leaving the page. They also work without this script.
 
-// The second click of a double click can land on the next page, on whichever button is there. So
-// the tab remembers when and where a button was clicked, and ignores a click that is this close.
-const DOUBLE_CLICK_MS = 500;
-const DOUBLE_CLICK_PIXELS = 20;
+const RETRY_MS = 1000;
 
-addEventListener("pageshow", () => {
-  renewNonces();
-  restoreQuantities();
-  // The query names a notice, which a reload must not repeat.
-  if (location.search) history.replaceState(null, "", "/");
-});
+// A session token covers only requests that do not overlap, so changes are sent one at a time.
+let queue = Promise.resolve();
+let unsaved = 0;
 
-addEventListener("click", event => {
-  if (isSecondClick(event)) event.preventDefault();
-  else if (event.ctrlKey || event.metaKey || event.shiftKey) renewNonces();
+// A reload must not repeat a notice.
+if (location.search.startsWith("?notice")) history.replaceState(null, "", location.pathname);
+
+addEventListener("beforeunload", event => {
+  if (unsaved > 0) event.preventDefault();
 });
 
 addEventListener("submit", event => {
-  const unsaved = quantityInputs().filter(
-    input => input.form !== event.target && input.valueAsNumber !== Number(input.defaultValue),
-  );
-  if (unsaved.length > 0 && event.submitter?.id === "checkout") {
-    // A checkout orders the stored quantities, not those that were only typed.
-    event.preventDefault();
-    warnOfUnsaved();
-    unsaved[0].focus();
-  } else if (document.querySelector(".products")) {
-    const typed = unsaved.map(input => [input.ariaLabel, input.value]);
-    sessionStorage.setItem("typed", JSON.stringify(typed));
+  const form = /** @type {HTMLFormElement} */ (event.target);
+  event.preventDefault();
+  if (!form.closest(".products, #lines")) {
+    queue = queue.then(() => form.submit());
+    return;
   }
+
+  // Each click is a new addition, with a new id. A removal reads its ids only when it is sent,
+  // because the clicks before it change them.
+  const addition = form.elements.namedItem("nonce") && fieldsOf(form);
+  addition?.set("nonce", crypto.getRandomValues(new Uint32Array(4)).join("-"));
+  countUnsaved(1);
+  queue = queue.then(async () => {
+    const page = await send(form.action, addition ?? fieldsOf(form));
+    // If the page became shorter, it could scroll another button under the finger.
+    document.documentElement.style.minHeight = `${document.documentElement.offsetHeight}px`;
+    update(document.body, page.body, form);
+    countUnsaved(-1);
+  });
 });
 
-/** @param {MouseEvent} event */
-function isSecondClick(event) {
-  // A click by the keyboard has no position.
-  if (event.detail === 0) return false;
-  const ms = performance.timeOrigin + event.timeStamp;
-  const click = { ms, x: event.screenX, y: event.screenY };
-  const first = JSON.parse(sessionStorage.getItem("click") ?? "null");
-  const isSoon = first && Math.abs(click.ms - first.ms) < DOUBLE_CLICK_MS;
-  if (isSoon && Math.hypot(click.x - first.x, click.y - first.y) < DOUBLE_CLICK_PIXELS) return true;
-  if (event.target instanceof HTMLButtonElement) {
-    sessionStorage.setItem("click", JSON.stringify(click));
+/** @param {HTMLFormElement} form */
+function fieldsOf(form) {
+  return new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, `${value}`]));
+}
+
+/** @param {number} change */
+function countUnsaved(change) {
+  unsaved += change;
+  document.documentElement.classList.toggle("saving", unsaved > 0);
+}
+
+/**
+ * Repeats a form until the shop answers it, and returns the next page. It counts only once.
+ * @param {string} url @param {URLSearchParams} body
+ */
+async function send(url, body) {
+  for (;;) {
+    try {
+      const response = await fetch(url, { method: "POST", body });
+      const html = await response.text();
+      if (response.status < 500) return new DOMParser().parseFromString(html, "text/html");
+    } catch (error) {
+      console.warn(error);
+    }
+    document.getElementById("unsaved")?.removeAttribute("hidden");
+    await new Promise(resolve => setTimeout(resolve, RETRY_MS));
   }
-  return false;
 }
 
-// A form sends only its own line, so what was typed in the others is carried to the next page that
-// shows the cart.
-function restoreQuantities() {
-  if (!document.querySelector(".products")) return;
-  const typed = new Map(JSON.parse(sessionStorage.getItem("typed") ?? "[]"));
-  sessionStorage.removeItem("typed");
-  for (const input of quantityInputs()) {
-    input.value = typed.get(input.ariaLabel) ?? input.value;
-    if (input.valueAsNumber !== Number(input.defaultValue)) warnOfUnsaved();
+/**
+ * Replaces only what differs, which keeps the focus, the chosen sizes and a click in progress.
+ * @param {Node} current @param {Node} next @param {HTMLFormElement} sent
+ */
+function update(current, next, sent) {
+  const isAlike = current.cloneNode().isEqualNode(next.cloneNode());
+  if (isAlike && current instanceof HTMLSelectElement) return;
+  if (isAlike && current instanceof Element && next instanceof Element && next.id === "lines") {
+    updateLines(current, next, sent);
+  } else if (isAlike && current.childNodes.length === next.childNodes.length) {
+    const children = [...next.childNodes];
+    for (const [index, child] of [...current.childNodes].entries()) {
+      update(child, children[index], sent);
+    }
+  } else {
+    current.parentNode?.replaceChild(next, current);
   }
 }
 
-function quantityInputs() {
-  return [...document.querySelectorAll("input")].filter(input => input.type === "number");
-}
-
-function warnOfUnsaved() {
-  document.getElementById("unsaved")?.removeAttribute("hidden");
-}
-
-// A form that is submitted again adds nothing unless it has a new nonce. One is due whenever the
-// page is shown, as after Back, and for a click that opens another tab. "Try again" keeps its own.
-function renewNonces() {
-  const nonce = crypto.getRandomValues(new Uint32Array(4)).join("-");
-  for (const input of document.querySelectorAll(".products [name=nonce]")) {
-    input.setAttribute("value", nonce);
+/**
+ * Keeps each line in its place. One that was removed here stays, crossed out, and new ones go last.
+ * @param {Element} current @param {Element} next @param {HTMLFormElement} sent
+ */
+function updateLines(current, next, sent) {
+  const lines = new Map([...next.children].map(line => [line.id, line]));
+  for (const line of current.querySelectorAll("li")) {
+    const successor = lines.get(line.id);
+    lines.delete(line.id);
+    if (successor) update(line, successor, sent);
+    else if (line.inert || line.contains(sent)) line.inert = true;
+    else line.remove();
   }
+  current.append(...lines.values());
 }

@@ -97,7 +97,6 @@ def finish(cart, order):
         items = [{field: line.get(field) for field in fields} for line in order["items"]]
         note = {"kind": "order", "number": order["number"], "items": items}
         note["total_cents"] = order.get("total_cents")
-        note["newest_id"] = max(newest_ordered_id(notes), *add_ids(order))
         if len(to_json(note).encode()) > MAX_NOTE_BYTES:
             note["items"] = []
         checkouts = [each for each in of_kind(notes, "checkout") if number(each) <= number(order)]
@@ -112,17 +111,6 @@ def noted_order(notes):
 def unconfirmed_ids(notes):
     """Returns the ids of the additions that an unfinished checkout may have ordered."""
     return {add_id for note in of_kind(notes, "checkout") for add_id in note["ids"]}
-
-
-def possibly_ordered(notes, ids):
-    """Returns those of `ids` that an order may have, or that one of its settings has replaced."""
-    newest = newest_ordered_id(notes)
-    return {add_id for add_id in ids if add_id <= newest} | (ids & unconfirmed_ids(notes))
-
-
-def newest_ordered_id(notes):
-    """Returns the greatest id in any noted order, or "". Ids sort by their timestamps."""
-    return (noted_order(notes) or {}).get("newest_id", "")
 
 
 def bind(guest, account):

@@ -29,6 +29,8 @@ MAX_FORM_BYTES = 100_000
 # cart and may never change, so it gets the most that browsers allow.
 GUEST_DAYS = 400
 LOGIN_DAYS = 30
+# How many cookies one response deletes, so that it fits in nginx's default 4 KiB of headers.
+MAX_DELETED_COOKIES = 8
 HTML = {"Content-Type": "text/html; charset=utf-8"}
 # The pauses before the attempts of a background task, in seconds.
 BACKOFF = [0, 1, 2, 4, 8, 15, 30, 60, 120, 240]
@@ -77,70 +79,71 @@ def in_background(recipe, cart, pauses):
     return thread
 
 
-class Visitor:
-    """One browser: its user and its cart.
+def cookie_name(identity):
+    """Returns the name of an identity's cookie.
 
-    Each login and each guest cart is an *identity*, whose cookie has a name of its own. Requests
-    that overlap can thus create several identities, but a late response cannot replace one.
+    Requests that overlap can create several identities. One that is in use has a name of its own,
+    so that a late response cannot replace it. Unused guests have nothing to lose, and share a name.
     """
+    return "visitor" if "is_unused" in identity else f"visitor-{identity['cart']}"
 
-    def __init__(self, client, cookies, form_csrf=None):
+
+class Visitor:
+    """One browser: its user and its cart. Each login and each guest cart is an *identity*."""
+
+    def __init__(self, client, cookies, form_cart=None):
         def rank(each):
             # A login comes first, then a guest cart that is in use, then the cart of the form.
-            return not each["user"], "is_unused" in each, each["csrf"] != form_csrf, each["csrf"]
+            return not each["user"], "is_unused" in each, each["cart"] != form_cart, each["cart"]
 
         self.client = client
-        self.identities = {
-            name: decode(text) for name, text in cookies.items() if name.startswith("visitor")
-        }
-        self.switch_to(min(self.identities.values(), key=rank, default=None) or self.new_guest())
+        saved = [decode(text) for name, text in cookies.items() if name.startswith("visitor")]
+        self.identities = list({cookie_name(each): each for each in saved}.values())
+        self.switch_to(min(self.identities, key=rank, default=None) or self.new_guest())
         self.cart.session = cookies.get("session")
-        self.cart.sent = decode(cookies["sent"]) if "sent" in cookies else {}
 
     def new_guest(self):
         return self.new_identity(user=None, cart=f"guest-{secrets.token_hex(16)}", is_unused=True)
 
-    def new_identity(self, **fields):
-        identity = {**fields, "csrf": secrets.token_hex(16)}
-        self.identities[f"visitor-{secrets.token_hex(8)}"] = identity
+    def new_identity(self, **identity):
+        self.identities.append(identity)
         return identity
 
     def switch_to(self, identity):
         self.identity = identity
         self.user = identity["user"]
-        self.csrf = identity["csrf"]
         self.cart = Cart(self.client, identity["cart"])
 
-    def accepts(self, csrf):
-        """Returns whether a form is this browser's, and from after its last login or logout."""
-        tokens = [each["csrf"] for each in self.identities.values() if each["user"] == self.user]
-        return any(hmac.compare_digest(csrf.encode(), token.encode()) for token in tokens)
+    def accepts(self, form_cart):
+        """Returns whether a form was shown to the user who is logged in now, or both are guests."""
+        return form_cart == self.cart.name if self.user else form_cart.startswith("guest-")
 
     def other_guests(self):
         """Returns the guest carts besides `self.cart`. Another tab may be adding to any of them."""
-        others = [each for each in self.identities.values() if each is not self.identity]
+        others = [each for each in self.identities if each is not self.identity]
         return [Cart(self.client, each["cart"]) for each in others if not each["user"]]
 
     def bind_guests(self, guests, account):
         for guest in guests:
             recipes.bind(guest, account)
         # From here on the store knows whose the guest carts are, whatever happens to this browser.
-        self.identities = {name: each for name, each in self.identities.items() if each["user"]}
+        self.identities = [each for each in self.identities if each["user"]]
 
     def cookies(self):
-        """Returns the state to save. What changes must fit in 4 KiB of headers: see MAX_SENT."""
-        cookies = {name: encode(identity) for name, identity in self.identities.items()}
+        """Returns the state to save."""
+        cookies = {cookie_name(each): encode(each) for each in self.identities}
         # The session of an unused cart must not replace that of another.
         if "is_unused" not in self.identity:
-            cookies.update(session=self.cart.session, sent=encode(self.cart.sent))
+            cookies["session"] = self.cart.session
         return cookies
 
-    def show(self, query):
+    def show(self, path, query):
         if self.user:
             # A late response can bring a guest cart. After an error, the next page retries.
             with suppress(Error):
                 self.bind_guests(self.other_guests(), self.cart)
-        return page.render(self, self.view(), query)
+        render = page.confirmation if path == "/checkout" else page.shop
+        return render(self, self.view(), query)
 
     def view(self):
         """Reads the notes, pending guests and the cart, all sloppily. Resumes unfinished work."""
@@ -157,12 +160,8 @@ class Visitor:
                 self.identity.pop("is_unused", None)
             # Nobody may change or order what belongs to an unfinished merge or checkout.
             own = recipes.without_copies(contents, recipes.add_ids({"items": view.pending}))
-            held = unconfirmed
-            if notes and contents["degraded"]:
-                # The session or a fallback can still have what a finished checkout has removed.
-                held = recipes.possibly_ordered(notes, recipes.add_ids(own))
-            view.unconfirmed = recipes.select(own, held)["items"]
-            view.contents = recipes.select(own, recipes.add_ids(own) - held)
+            view.unconfirmed = recipes.select(own, unconfirmed)["items"]
+            view.contents = recipes.select(own, recipes.add_ids(own) - unconfirmed)
             is_whole = recipes.add_ids(contents) == recipes.add_ids(view.contents)
             view.can_order = bool(notes) and all(reads) and is_whole and not contents["degraded"]
         if notes and guests:
@@ -182,70 +181,23 @@ class Visitor:
         view.degraded |= contents["degraded"]
         return contents
 
-    def sign_line(self, line):
-        """Returns a form field, signed so that a visitor cannot invent a product or an id."""
-        seen = {field: line.get(field) for field in ("sku", "attributes", "add_ids")}
-        return sign(f"line {self.csrf}", json.dumps(seen))
-
     def add(self, form):
         sku, size = form["sku"], form.get("size")
         if size not in (page.CATALOGUE[sku].sizes or [None]):
             raise ValueError(f"no such size: {size}")
         # A repeated form has the same nonce, and so the same id. See page.js.
-        add_id = derive_id(int(form["time"]), form["nonce"], form["csrf"], sku, size)
+        add_id = derive_id(int(form["time"]), form["nonce"], sku, size)
         self.identity.pop("is_unused", None)
         self.cart.add(sku, 1, size and {"size": size}, add_id)
         # Repeating an addition that was removed succeeds, but does not bring it back.
         if add_id not in recipes.add_ids(self.cart.read()):
             return "?notice=removed"
+        return size and f"?{sku}={size}"
 
-    def set_quantity(self, form):
-        line = verify(f"line {self.csrf}", form["line"])
-        if not line:
-            raise ValueError("the line is not from this visitor's page")
-        line = json.loads(line)
-        # A number field may send 2.0 or 1e2.
-        quantity = float(form["quantity"])
-        if not (quantity.is_integer() and 0 <= quantity <= page.MAX_QUANTITY):
-            raise ValueError(f"a quantity is a whole number from 0 to {page.MAX_QUANTITY}")
-
-        view = self.view()
-        shown = set(line["add_ids"])
-        try:
-            if self.may_have_ordered(shown, view):
-                return "?notice=too_late"
-        except Error:
-            # Only a setting can put an ordered line back, so a removal need not wait.
-            if quantity:
-                raise
-        # A setting would revive a line that has been removed or merged.
-        before = self.current(line, view)
-        if quantity and before:
-            is_there = (each["setting"] or each["add_id"] in shown for each in before["additions"])
-            if not any(is_there):
-                return "?notice=gone"
-        self.cart.set_quantity(line, int(quantity))
-        if (after := self.current(line, self.view())) and after["quantity"] != quantity:
-            return "?notice=concurrent"
-
-    def may_have_ordered(self, ids, view):
-        editable = recipes.add_ids(view.contents) if view.contents else set()
-        if view.notes and recipes.possibly_ordered(view.notes, ids - editable):
-            return True
-        if self.user and not (view.notes and view.notes["owners"]):
-            # No owner of the notes has answered, but those of an order may.
-            orders = recipes.orders_after(self.cart, recipes.number(view.order))
-            return any(ids & recipes.add_ids(order) for order in orders)
-        return False
-
-    def current(self, line, view):
-        """Returns a line as a view has it, or None if its read of the cart may lack something."""
-        if not view.contents or view.contents["degraded"]:
-            return None
-        for each in view.contents["items"]:
-            if (each["sku"], each.get("attributes")) == (line["sku"], line["attributes"]):
-                return each
-        return {"quantity": 0, "additions": []}
+    def remove(self, form):
+        # Removing an id again, or one that was ordered, changes nothing. So nothing is read first.
+        if ids := form.get("ids", "").split():
+            self.cart.change(remove=ids)
 
     def checkout(self, form):
         if not self.user:
@@ -265,7 +217,7 @@ class Visitor:
             raise
         if order:
             notice = "" if recipes.add_ids(order) == shown else "&notice=ordered"
-            return f"?order={order['number']}{notice}"
+            return f"checkout?order={order['number']}{notice}"
 
     def log_in(self, form):
         # A real shop checks a password here.
@@ -287,14 +239,14 @@ class Visitor:
     def log_out(self, _form):
         if not self.user:
             raise ValueError("log in first")
-        self.identities = {name: each for name, each in self.identities.items() if not each["user"]}
+        self.identities = [each for each in self.identities if not each["user"]]
         self.switch_to(self.new_guest())
 
 
-# An action may return a query string for the next page.
+# An action may return the URL of the next page, relative to "/".
 ACTIONS = {
     "/add": Visitor.add,
-    "/set": Visitor.set_quantity,
+    "/remove": Visitor.remove,
     "/checkout": Visitor.checkout,
     "/login": Visitor.log_in,
     "/logout": Visitor.log_out,
@@ -307,7 +259,7 @@ class Handler(BaseHTTPRequestHandler):
         if url.path not in ("/", *ACTIONS):
             return self.send_error(404)
         visitor = Visitor(self.server.client, self.cookies())
-        html = visitor.show(dict(parse_qsl(url.query)))
+        html = visitor.show(url.path, dict(parse_qsl(url.query)))
         self.respond(200, HTML, visitor, html)
 
     def do_POST(self):
@@ -315,24 +267,26 @@ class Handler(BaseHTTPRequestHandler):
             return self.send_error(404)
         try:
             form = self.read_form()
-            visitor = Visitor(self.server.client, self.cookies(), form.get("csrf"))
-            if not visitor.accepts(form.get("csrf", "")):
-                # Another site's form arrives without our cookies, and must not get new ones.
+            visitor = Visitor(self.server.client, self.cookies(), form.get("cart"))
+            if not (self.is_same_origin() and visitor.accepts(form.get("cart", ""))):
+                # Another site's form must not get new cookies.
                 return self.respond(303, {"Location": "/?notice=outdated"})
             location = "/" + (ACTIONS[self.path](visitor, form) or "")
         except (KeyError, TypeError, ValueError, OverflowError) as error:
             self.log_error("invalid form: %r", error)
             return self.respond(400, HTML, html=page.invalid(error))
         except recipes.PriceChanged:
-            location = "/?notice=price"
+            location = "/checkout?notice=price"
         except recipes.CartChanged:
-            location = "/?notice=changed"
+            location = "/checkout?notice=changed"
         except Error as error:
             self.log_error("%s", error)
             if error.code == "add_id_too_old":
                 location = "/?notice=outdated"
             elif error.code == "cart_full":
                 location = "/?notice=full"
+            elif error.code in ("invalid_request", "add_id_invalid"):
+                return self.respond(400, HTML, html=page.invalid(error))
             else:
                 return self.respond(503, HTML, visitor, page.retry(self.path, form))
         self.respond(303, {"Location": location}, visitor)
@@ -343,9 +297,23 @@ class Handler(BaseHTTPRequestHandler):
             raise ValueError(f"a form has at most {MAX_FORM_BYTES} bytes")
         return dict(parse_qsl(self.rfile.read(length).decode()))
 
+    def is_same_origin(self):
+        """Guards against cross-site request forgery.
+
+        Browsers send Sec-Fetch-Site only over HTTPS and to localhost. Elsewhere, another site's
+        form is known by its lack of our SameSite cookies.
+        """
+        site = self.headers.get("Sec-Fetch-Site", "same-origin")
+        return site == "same-origin" and bool(self.cookies())
+
+    def signed_cookies(self):
+        """Returns the shop's cookies in the request. Other programs on its host may have more."""
+        pairs = re.findall(r"([^\s;=]+)=([^;]*)", self.headers.get("Cookie", ""))
+        return {name: text for name, text in pairs if re.fullmatch(r"session|visitor[\w-]*", name)}
+
     def cookies(self):
         """Returns the request's cookies that have a valid signature."""
-        pairs = re.findall(r"([^\s;=]+)=([^;]*)", self.headers.get("Cookie", ""))
+        pairs = self.signed_cookies().items()
         return {name: text for name, signed in pairs if (text := verify(name, signed))}
 
     def respond(self, status, headers, visitor=None, html=""):
@@ -363,14 +331,20 @@ class Handler(BaseHTTPRequestHandler):
     def send_cookies(self, visitor):
         days = LOGIN_DAYS if visitor.user else GUEST_DAYS
         received = self.cookies()
-        # A cookie that the visitor no longer has is deleted.
-        for name, text in (dict.fromkeys(received) | visitor.cookies()).items():
+        kept = {name: text for name, text in visitor.cookies().items() if text}
+        for name, text in kept.items():
             # Resending an unchanged cookie could undo what an overlapping request has saved.
             if text != received.get(name):
-                # Behind HTTPS, add Secure.
-                options = f"Max-Age={days * 86400 if text else 0}; Path=/; HttpOnly; SameSite=Lax"
-                value = sign(name, text) if text else ""
-                self.send_header("Set-Cookie", f"{name}={value}; {options}")
+                self.send_cookie(name, sign(name, text), days)
+        # Valid cookies go first, so that a logout never waits for those that do not verify.
+        obsolete = [name for name in received | self.signed_cookies() if name not in kept]
+        for name in obsolete[:MAX_DELETED_COOKIES]:
+            self.send_cookie(name, "", days=0)
+
+    def send_cookie(self, name, value, days):
+        # Behind HTTPS, add Secure.
+        options = f"Max-Age={days * 86400}; Path=/; HttpOnly; SameSite=Lax"
+        self.send_header("Set-Cookie", f"{name}={value}; {options}")
 
 
 def main():
@@ -379,7 +353,11 @@ def main():
     parser.add_argument("nodes", nargs="*", default=dev, help="URLs (default: `cartwheel dev`)")
     parser.add_argument("--port", type=int, default=8000, help="the shop's port (default: 8000)")
     parser.add_argument("--ca", metavar="FILE", help="the certificate of the cluster's CA")
+    parser.add_argument("--timeout", type=int, default=2, help="seconds per attempt (default: 2)")
     arguments = parser.parse_args()
+    timeout = arguments.timeout
+    if not 1 <= timeout <= 30:
+        parser.error("--timeout must be from 1 to 30")
     try:
         cookie_secret.load()
     except (OSError, ValueError) as error:
@@ -388,7 +366,7 @@ def main():
     token = os.environ.get("CARTWHEEL_TOKEN")
     try:
         # A shopper is waiting, so give up after two slow attempts.
-        server.client = Client(arguments.nodes, token, arguments.ca, timeout=2, deadline=3)
+        server.client = Client(arguments.nodes, token, arguments.ca, timeout, 1.5 * timeout)
     except ValueError as error:
         parser.error(f"check the URLs and CARTWHEEL_TOKEN: {error}")
     print(f"The shop is open at http://127.0.0.1:{server.server_port}", flush=True)

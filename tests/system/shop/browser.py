@@ -31,7 +31,7 @@ class Browser:
 
     def forms(self, action, containing=""):
         """Returns the hidden fields of each matching form."""
-        forms = re.findall(f'action="{action}">(.*?)</form>', self.html, re.DOTALL)
+        forms = re.findall(f'action="{action}(?:#cart)?">(.*?)</form>', self.html, re.DOTALL)
         fields = re.compile(r'"hidden" name="(\w+)" value="(.*?)"')
         return [
             {name: unescape(value) for name, value in fields.findall(form)}
@@ -42,3 +42,17 @@ class Browser:
     def submit(self, action, containing="", **fields):
         """Submits the first matching form, and returns the status."""
         return self.open(action, {**self.forms(action, containing)[0], **fields})
+
+    def lines(self):
+        """Returns the quantity of each line that can be changed, by name."""
+        rows = re.findall(r'"One fewer (.*?)".*?<b>(\d+)</b>', self.html)
+        return {name: int(quantity) for name, quantity in rows}
+
+    def order_forms(self):
+        """Opens the page of confirmation, and returns its form, if it has one."""
+        assert self.open("/checkout") == 200, self.html
+        return self.forms("/checkout")
+
+    def check_out(self):
+        """Confirms an order of the whole cart, and returns the status."""
+        return self.open("/checkout", self.order_forms()[0])

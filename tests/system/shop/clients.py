@@ -543,6 +543,7 @@ class Process(Case):
     @contextmanager
     def start(self, **variables):
         command = [sys.executable, shop.__file__, "--port", "0", "--ca", ACCESS["ca_file"], *NODES]
+        command += ["--timeout", "10"]
         env = {**os.environ, "HOME": str(self.home), "XDG_STATE_HOME": "", "SHOP_SECRET": ""}
         env.update({"CARTWHEEL_TOKEN": ACCESS["token"], **variables})
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
@@ -564,7 +565,7 @@ class Process(Case):
             browser.open(self.url(process))
             browser.submit("/login", user="tls")
             browser.submit("/add", '"tea"')
-            browser.submit("/checkout")
+            browser.check_out()
         self.assertIn("Thank you for order 1", browser.html)
         self.assertEqual(quantities(get(CLIENT, "user-tls.1")), {"tea": 1})
 
@@ -574,12 +575,12 @@ class Process(Case):
             browser.submit("/add", '"tea"')
         with self.start() as process:
             browser.open(self.url(process))
-        self.assertIn("Quantity of Green tea", browser.html)
+        self.assertIn("Green tea", browser.lines())
         self.assertEqual(self.file.stat().st_mode & 0o777, 0o600)
         self.assertEqual(list(self.file.parent.iterdir()), [self.file])
         with self.start(XDG_STATE_HOME=str(self.home / "other")) as process:
             browser.open(self.url(process))
-        self.assertNotIn("Quantity of Green tea", browser.html)
+        self.assertNotIn("Green tea", browser.lines())
 
     def test_secret_from_the_environment_needs_no_file(self):
         with self.start(SHOP_SECRET="given") as process:
@@ -644,8 +645,7 @@ class Shop(Case):
         self.add("tea")
         self.deliver(late)
         self.browser.open("/")
-        editable = re.findall('"Quantity of (.*?)"', self.browser.html)
-        shown = [f"1 × {name}" for name in editable] + self.pending()
+        shown = [f"1 × {name}" for name in self.browser.lines()] + self.pending()
         self.assertCountEqual(shown, ["1 × Green tea", "1 × Oat milk"])
         self.log_in()
         self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
@@ -667,34 +667,20 @@ class Shop(Case):
         self.await_background()
         self.assertEqual(stored(self.account), {"milk": 1})
 
-    def test_ordered_line_stays_ordered_if_only_the_orders_owners_answer(self):
+    def test_quantities_change_although_neither_the_notes_nor_an_order_can_be_read(self):
         self.log_in()
         self.add("tea")
-        form = self.browser.forms("/set")[0]
-        self.browser.submit("/checkout")
-        with self.faulty(refuse, lambda *request: request[1] == "GET" and not is_atomic(*request)):
-            self.server.client.deadline = 0
-            self.browser.open("/set", {**form, "quantity": 3})
-        self.assertIn("may already be ordered, so we changed nothing", self.browser.html)
-        self.assertEqual(stored(self.account), {})
-
-    def test_only_an_update_fails_if_neither_the_notes_nor_the_order_can_be_read(self):
-        self.log_in()
-        self.add("tea")
-        form = self.browser.forms("/set")[0]
-        self.browser.submit("/checkout")
         with self.faulty(refuse, lambda *request: "notes" in request[2] or is_atomic(*request)):
             self.server.client.deadline = 0
-            self.assertEqual(self.browser.open("/set", {**form, "quantity": 3}), 503)
-            self.assertEqual(self.browser.open("/set", {**form, "quantity": 0}), 200)
-            self.add("milk")
-        self.assertEqual(stored(self.account), {"milk": 1})
+            for action, label, quantity in ("/add", "One more", 2), ("/remove", "One fewer", 1):
+                self.assertEqual(self.browser.submit(action, label), 200)
+                self.assertEqual(self.browser.lines(), {"Green tea": quantity})
 
     def test_page_makes_two_sloppy_reads_whatever_the_history(self):
         for _ in range(3):
             self.add("tea")
             self.log_in()
-            self.browser.submit("/checkout")
+            self.browser.check_out()
             self.browser.submit("/logout")
         self.log_in()
         self.add("milk")
@@ -702,7 +688,7 @@ class Shop(Case):
         with self.faulty(crash, lambda *request: paths.append(request[2].partition("?timeout")[0])):
             self.browser.open("/")
         self.assertEqual(paths, [notes_cart(self.account).path, self.account.path])
-        self.assertIn("Order 3:<br>1 × Green tea", self.browser.html)
+        self.assertIn("last order was number 3:<br>1 × Green tea", self.browser.html)
 
     def test_pages_and_logout_do_not_wait_for_consensus_and_the_merge_needs_no_click(self):
         is_healed = threading.Event()
@@ -747,8 +733,9 @@ class Shop(Case):
         with self.faulty(refuse, lambda *request: "/keys/guest" in request[2]):
             self.log_in()
             self.add("milk")
-            self.browser.submit("/checkout")
-        self.assertIn("order 1:<br>1 × Oat milk at €2.40<br>Total", self.browser.html)
+            self.browser.check_out()
+            self.assertIn("order 1:<br>1 × Oat milk at €2.40<br>Total", self.browser.html)
+            self.browser.open("/")
         self.assertEqual(self.pending(), ["1 × Green tea"])
 
     def test_copies_of_an_unfinished_merge_cannot_be_changed_or_ordered(self):
@@ -759,9 +746,9 @@ class Shop(Case):
             self.log_in()
         self.assertEqual(stored(self.account), {"tea": 6, "milk": 1})
         self.assertCountEqual(self.pending(), ["1 × Green tea", "1 × Oat milk"])
-        self.assertEqual(re.findall(r'name="quantity" value="(\d+)" min', self.browser.html), ["5"])
-        self.assertEqual(self.browser.forms("/checkout"), [])
-        self.browser.submit("/set", quantity=0)
+        self.assertEqual(self.browser.lines(), {"Green tea": 5})
+        self.assertNotIn("Check out", self.browser.html)
+        self.browser.submit("/remove", "Remove")
         self.await_background()
         self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
 
@@ -770,18 +757,7 @@ class Shop(Case):
         with self.faulty(refuse, is_change_of("notes")):
             self.assertEqual(self.browser.submit("/login", user=self.user), 503)
         self.browser.open("/")
-        self.assertIn("Quantity of Green tea", self.browser.html)
-        self.log_in()
-        self.assertEqual(stored(self.account), {"tea": 1})
-
-    def test_line_that_an_unconfirmed_login_has_merged_cannot_be_set_again(self):
-        self.add("tea")
-        form = self.browser.forms("/set")[0]
-        with self.faulty(lose_response, is_change_of("notes")):
-            self.assertEqual(self.browser.submit("/login", user=self.user), 503)
-        self.log_in(Browser(self.server.url))
-        self.browser.open("/set", {**form, "quantity": 3})
-        self.assertIn("already left your cart", self.browser.html)
+        self.assertIn("Green tea", self.browser.lines())
         self.log_in()
         self.assertEqual(stored(self.account), {"tea": 1})
 
@@ -801,52 +777,62 @@ class Shop(Case):
         self.await_background()
         self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
 
-    def test_quantity_is_a_whole_number_in_any_notation(self):
-        self.add("tea")
-        for text, quantity in ("2.0", 2), ("1e2", 100):
-            self.assertEqual(self.browser.submit("/set", quantity=text), 200)
-            self.assertIn(f'name="quantity" value="{quantity}"', self.browser.html)
-        form = self.browser.forms("/set")[0]
-        for text in "-1", "2.5", "10000", "nan", "inf", "", "<b>":
-            self.assertEqual(self.browser.open("/set", {**form, "quantity": text}), 400)
-            self.assertIn("Back to the shop", self.browser.html)
-            self.assertNotIn("<b>", self.browser.html)
-
-    def test_outdated_update_does_not_revive_a_removed_line(self):
+    def test_outdated_page_revives_nothing_that_another_device_has_changed_and_ordered(self):
         self.log_in()
         self.add("tea")
-        form = self.browser.forms("/set")[0]
-        self.browser.submit("/set", quantity=0)
-        for expected in {}, {"tea": 1}:
-            self.browser.open("/set", {**form, "quantity": 3})
-            self.assertEqual(stored(self.account), expected)
-            self.assertIn("already left your cart", self.browser.html)
-            self.add("tea")
-
-    def test_update_gets_a_notice_if_another_device_changes_its_result(self):
-        self.log_in()
         self.add("tea")
-        form = self.browser.forms("/set")[0]
+        [more] = self.browser.forms("/add", "One more")
+        [fewer] = self.browser.forms("/remove", "One fewer")
         self.account.set_quantity(self.account.read()["items"][0], 5)
-        for quantity in 3, 0:
-            self.browser.open("/set", {**form, "quantity": quantity})
-            self.assertEqual(stored(self.account), {"tea": 5})
-            self.assertIn("also changed on another page", self.browser.html)
+        checkout(self.account, add_ids(self.account.read()), 0)
+        self.browser.open("/remove", fewer)
+        self.assertEqual(stored(self.account), {})
+        self.assertIn("last order was number 1:<br>5 × Green tea", self.browser.html)
+        self.browser.open("/add", more)
+        self.assertEqual(stored(self.account), {"tea": 1})
 
-    def test_repeated_update_gets_no_notice(self):
-        self.add("tea")
-        form = self.browser.forms("/set")[0]
-        for quantity in 3, 3, 0, 0:
-            self.browser.open("/set", {**form, "quantity": quantity})
-            self.assertEqual(self.browser.url, f"{self.server.url}/")
-
-    def test_form_of_a_guest_cart_is_outdated_after_login_and_logout(self):
-        [outdated] = self.browser.forms("/add", '"milk"')
+    def test_repeated_removal_counts_once_and_a_larger_addition_is_only_removed_whole(self):
+        self.account.change(add=[addition("tea", 3), addition("tea", 1, setting=True)], strict=True)
         self.log_in()
-        self.browser.submit("/logout")
-        self.browser.open("/add", outdated)
+        self.assertIn('"One fewer Green tea" disabled', self.browser.html)
+        self.add("tea")
+        self.add("tea")
+        [fewer] = self.browser.forms("/remove", "One fewer")
+        for _ in range(2):
+            self.browser.open("/remove", fewer)
+            self.assertEqual(self.browser.lines(), {"Green tea": 5})
+        self.browser.submit("/remove", "Remove Green tea")
+        self.assertEqual(stored(self.account), {})
+
+    def test_size_stays_chosen_and_one_more_has_the_size_of_its_line(self):
+        self.browser.submit("/add", '"shirt"', size="L")
+        self.assertEqual(re.findall("<option selected>(.)", self.browser.html), ["L"])
+        self.browser.submit("/add", "One more")
+        self.assertEqual(self.browser.lines(), {"Linen shirt (L)": 2})
+
+    def test_form_of_another_user_or_site_is_outdated(self):
+        [of_guest] = self.browser.forms("/add", '"milk"')
+        self.log_in()
+        [of_user] = self.browser.forms("/add", '"milk"')
+        self.browser.open("/add", of_guest)
         self.assertIn("out of date", self.browser.html)
-        self.assertIn("Your cart is empty", self.browser.html)
+        with patch.object(self.browser.opener, "addheaders", [("Sec-Fetch-Site", "same-site")]):
+            self.browser.open("/add", of_user)
+        self.assertIn("out of date", self.browser.html)
+        self.browser.submit("/logout")
+        self.browser.open("/add", of_user)
+        self.assertIn("out of date", self.browser.html)
+        self.assertEqual((self.browser.lines(), stored(self.account)), ({}, {}))
+
+    def test_cookies_of_unused_guests_and_of_other_secrets_do_not_pile_up(self):
+        for _ in range(20):
+            self.deliver(Browser(self.server.url))
+        self.assertEqual(len(self.browser.cookies), 1)
+        for n in range(20):
+            with patch("cookie_secret.load", return_value=b"secret %d" % n):
+                self.browser.open("/")
+                self.add("tea")
+            self.assertEqual(len(self.browser.cookies), 2)
 
     def test_failed_checkout_is_finished_in_the_background(self):
         self.log_in()
@@ -854,10 +840,10 @@ class Shop(Case):
         first = Nth(0)
         with self.faulty(refuse, lambda *request: is_change_of("user")(*request) and first()):
             self.server.client.deadline = 0
-            self.assertEqual(self.browser.submit("/checkout"), 503)
+            self.assertEqual(self.browser.check_out(), 503)
         self.await_background()
         self.browser.open("/")
-        self.assertIn("Order 1:<br>1 × Green tea", self.browser.html)
+        self.assertIn("last order was number 1:<br>1 × Green tea", self.browser.html)
         self.assertEqual(stored(self.account), {})
 
     def test_items_of_an_unconfirmed_checkout_are_set_apart_until_it_is_finished(self):
@@ -865,30 +851,30 @@ class Shop(Case):
         self.add("tea")
         self.add("milk")
         with patch("recipes.MAX_NOTE_IDS", 1), self.faulty(refuse, is_change_of("user")):
-            self.assertEqual(self.browser.submit("/checkout"), 503)
+            self.assertEqual(self.browser.check_out(), 503)
             self.account.change(add=[addition("tea", 5)], strict=True)
             tablet = Browser(self.server.url)
             self.log_in(tablet)
         self.assertIn("may already be ordered", " ".join(tablet.html.split()))
         self.assertCountEqual(self.pending(tablet), ["1 × Green tea", "1 × Oat milk"])
-        self.assertEqual(re.findall(r'name="quantity" value="(\d+)" min', tablet.html), ["5"])
-        self.assertEqual(tablet.forms("/checkout"), [])
+        self.assertEqual(tablet.lines(), {"Green tea": 5})
+        self.assertNotIn("Check out", tablet.html)
         for _ in range(2):
             tablet.open("/")
             self.await_background()
         self.assertEqual((self.pending(tablet), stored(self.account)), ([], {"tea": 5}))
-        self.assertIn("Order 1:", tablet.html)
+        self.assertIn("last order was number 1:", tablet.html)
 
     def test_items_return_to_the_cart_if_an_unconfirmed_checkout_placed_no_order(self):
         self.log_in()
         self.add("tea")
         with patch("shop.BACKOFF", []), self.faulty(refuse, lambda *request: request[1] == "PUT"):
-            self.assertEqual(self.browser.submit("/checkout"), 503)
+            self.assertEqual(self.browser.check_out(), 503)
         for expected in ["1 × Green tea"], []:
             self.browser.open("/")
             self.await_background()
             self.assertEqual(self.pending(), expected)
-        self.browser.submit("/checkout")
+        self.browser.check_out()
         self.assertIn("Thank you for order 1", self.browser.html)
 
     def test_checkout_reports_an_order_that_its_page_did_not_show(self):
@@ -896,8 +882,9 @@ class Shop(Case):
         self.add("tea")
         shown = add_ids(self.account.read())
         self.add("milk")
-        [form] = self.browser.forms("/checkout")
-        self.browser.submit("/set", "Remove Oat milk")
+        [form] = self.browser.order_forms()
+        self.browser.open("/")
+        self.browser.submit("/remove", "Remove Oat milk")
         checkout(self.account, shown, 0, {"tea": 650})
         self.add("milk")
         self.browser.open("/checkout", form)
@@ -909,6 +896,7 @@ class Shop(Case):
         self.log_in()
         self.add("tea")
         self.add("milk")
+        self.browser.open("/checkout")
         with patch.dict(shop.page.CATALOGUE):
             del shop.page.CATALOGUE["tea"]
             self.browser.submit("/checkout")
@@ -916,8 +904,9 @@ class Shop(Case):
             self.assertIn("no longer available", self.browser.html)
             self.assertNotIn("€0.00", self.browser.html)
             self.assertEqual(self.browser.forms("/checkout"), [])
-            self.browser.submit("/set", "Remove tea")
-            self.browser.submit("/checkout")
+            self.browser.open("/")
+            self.browser.submit("/remove", "Remove tea")
+            self.browser.check_out()
         self.assertIn("order 1:<br>1 × Oat milk at €2.40<br>Total", self.browser.html)
 
     def test_order_is_placed_only_at_the_prices_shown_and_keeps_them(self):
@@ -925,11 +914,12 @@ class Shop(Case):
         self.add("tea")
         self.add("tea")
         catalogue = shop.page.CATALOGUE
+        self.browser.open("/checkout")
         with patch.dict(catalogue, tea=catalogue["tea"]._replace(cents=700)):
             self.browser.submit("/checkout")
             self.assertIsNone(get(CLIENT, claim_key(self.account, 1)))
             self.assertIn("A price or a product has changed", self.browser.html)
-            self.browser.submit("/checkout")
+            self.browser.check_out()
         order = get(CLIENT, claim_key(self.account, 1))
         self.assertEqual((order["items"][0]["unit_cents"], order["total_cents"]), (700, 1400))
         self.browser.open("/")
@@ -940,34 +930,33 @@ class Shop(Case):
         self.add("tea")
         checkout(self.account, add_ids(self.account.read()), 0)
         self.browser.open("/")
-        self.assertIn("Order 1:<br>1 × Green tea</details>", self.browser.html)
+        self.assertIn("last order was number 1:<br>1 × Green tea</p>", self.browser.html)
 
     def test_only_the_page_after_a_checkout_thanks_for_it(self):
         self.log_in()
         self.add("tea")
-        self.browser.submit("/checkout")
+        self.browser.check_out()
         self.assertIn("Thank you", self.browser.html)
-        self.add("milk")
+        self.browser.open("/checkout")
         self.assertNotIn("Thank you", self.browser.html)
 
     def test_fullest_response_fits_in_the_default_header_buffer_of_nginx(self):
-        def fill(visitor, _form=None):
-            # A guest's cookie changes only with her first addition, when the session is short.
+        def fill(visitor, *_url):
             visitor.identity.pop("is_unused")
-            visitor.identities.clear()
-            visitor.cart.sent = {new_id(): "0" * 8 for _ in range(MAX_SENT)}
             visitor.cart.session = "A" * MAX_SESSION_CHARACTERS
             return ""
 
+        invalid = "".join(f"; visitor-guest-{n:032}=invalid" for n in range(100))
         with (
             patch.object(shop.Visitor, "show", fill),
             socket.create_connection(self.server.server_address) as link,
         ):
-            link.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            link.sendall(f"GET / HTTP/1.0\r\nCookie: unrelated=1{invalid}\r\n\r\n".encode())
             headers = link.makefile("rb").read()
-        self.assertEqual(headers.count(b"Set-Cookie"), 2)
+        self.assertEqual(headers.count(b"Set-Cookie"), 2 + shop.MAX_DELETED_COOKIES)
+        self.assertNotIn(b"unrelated", headers)
         # This leaves room for a Location, and for Secure on each cookie.
-        self.assertLess(len(headers), 4096 - 100)
+        self.assertLess(len(headers), 4096 - 200)
 
     def test_cookie_of_a_guest_outlasts_a_login_and_is_sent_only_when_it_changes(self):
         def days_left():
@@ -1003,20 +992,25 @@ class Shop(Case):
         for _ in range(2):
             self.browser.open("/add", form)
             self.assertNotIn('<p role="alert"', self.browser.html)
-        self.browser.submit("/set", quantity=0)
+        self.browser.submit("/remove", "Remove")
         self.browser.open("/add", form)
         self.assertIn("has since been removed", self.browser.html)
         self.browser.open("/add", {**form, "nonce": "another"})
-        self.assertIn("Quantity of Oat milk", self.browser.html)
+        self.assertIn("Oat milk", self.browser.lines())
 
-    def test_forged_line_is_refused(self):
+    def test_invalid_form_is_refused(self):
         self.log_in()
         self.add("tea")
-        line = self.browser.forms("/set")[0]["line"]
-        [add_id] = add_ids(self.account.read())
-        for forged in line.replace("tea", "gold"), line.replace(add_id, new_id()):
+        for action, fields in [
+            ("/add", {"sku": "<b>gold"}),
+            ("/add", {"size": "<b>"}),
+            ("/add", {"time": now_ms() + DAY_MS}),
+            ("/remove", {"ids": "<b>"}),
+        ]:
             self.browser.open("/")
-            self.assertEqual(self.browser.submit("/set", line=forged, quantity=5), 400)
+            self.assertEqual(self.browser.submit(action, "Green tea", **fields), 400, fields)
+            self.assertIn("Back to the shop", self.browser.html)
+            self.assertNotIn("<b>", self.browser.html)
         self.assertEqual(stored(self.account), {"tea": 1})
 
 

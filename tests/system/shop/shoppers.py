@@ -1,8 +1,8 @@
 """Several shoppers log in, edit, check out and log out while nodes are killed.
 
-After healing, every acknowledged addition that nobody removed or replaced must count exactly once,
-in its account's cart or in one of its orders. Where nginx is installed, it runs with its default
-settings before the shop and before each node, where it decodes paths and sends errors of its own.
+After healing, every acknowledged addition that nobody removed must count exactly once, in its
+account's cart or in one of its orders. Where nginx is installed, it runs with its default settings
+before the shop and before each node, where it decodes paths and sends errors of its own.
 
 Arguments: the port of `cartwheel dev`, and a seed, which fixes the choices but not the timing.
 """
@@ -26,6 +26,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 import recipes
 from browser import Browser
 from cartwheel import Cart, Client, Error, derive_id
+from page import CATALOGUE
 
 PORT, SEED = map(int, sys.argv[1:])
 NODES = {f"n{n}": f"http://127.0.0.1:{PORT + 79 + n}" for n in range(1, 6)}
@@ -138,11 +139,8 @@ class Shopper(Browser):
         self.user = user
         self.edited = edited
         self.rng = random.Random(f"{SEED} {user} {edited}")
-        self.added = {}  # The SKU of each plain addition, by id.
+        self.added = {}  # The SKU of each addition, by id.
         self.removed = set()
-        # Each setting has a new, larger quantity, which identifies it even after a merge.
-        self.quantities = count(100)
-        self.settings = {}  # The latest quantity of each size.
         self.checkout_forms = []  # That of the latest page that had one, as in an open tab.
         self.tally = Counter()
 
@@ -158,29 +156,21 @@ class Shopper(Browser):
 
     def add(self):
         sku = self.rng.choice(["tea", "milk", self.edited])
-        [form] = self.forms("/add", f'"{sku}"')
+        [form] = self.forms("/add", f'"Add {CATALOGUE[sku].name}"')
         size = self.rng.choice("SM") if sku == self.edited else None
-        self.confirm("/add", {**form, "size": size or ""}, ["=removed"])
-        self.added[derive_id(int(form["time"]), form["nonce"], form["csrf"], sku, size)] = sku
+        self.confirm("/add", {**form, "size": size or ""}, ["=removed", f"={size}"])
+        self.added[derive_id(int(form["time"]), form["nonce"], sku, size)] = sku
 
     def edit(self):
-        if forms := self.forms("/set", f"&quot;{self.edited}&quot;"):
+        """Presses "One fewer" or "Remove"."""
+        if forms := self.forms("/remove", CATALOGUE[self.edited].name):
             form = self.rng.choice(forms)
-            line = json.loads(form["line"].rpartition(".")[0])
-            quantity = self.rng.choice([0, next(self.quantities)])
-            size = line["attributes"]["size"]
-            retries = self.tally["retries"]
-            refusals = "=gone", "=too_late"
-            self.confirm("/set", {**form, "quantity": quantity}, [*refusals, "=concurrent"])
-            is_refused = self.url.endswith(refusals)
-            if is_refused and self.tally["retries"] == retries:
-                return
-            self.removed.update(add_id[14:] for add_id in line["add_ids"])
-            # Before a refused retry, an attempt may or may not have replaced the last setting.
-            self.settings[size] = 0 if is_refused else quantity
+            self.confirm("/remove", form)
+            self.removed.update(add_id[14:] for add_id in form["ids"].split())
 
-    def check_out(self):
+    def try_to_order(self):
         """Tries once, and walks away from a failure."""
+        self.checkout_forms = self.order_forms() or self.checkout_forms
         for form in self.checkout_forms:
             status = self.open("/checkout", form)
             assert status in (200, 503), (status, self.html)
@@ -195,8 +185,8 @@ class Shopper(Browser):
             self.checkout_forms = []
 
     def await_checkout_form(self):
-        assert self.open("/") == 200 and self.forms("/checkout"), self.html
-        self.checkout_forms = self.forms("/checkout")
+        self.checkout_forms = self.order_forms()
+        assert self.checkout_forms, self.html
 
     def prepare(self):
         """Logs in with an item, so that the run begins with concurrent checkouts."""
@@ -205,10 +195,9 @@ class Shopper(Browser):
         eventually(self.await_checkout_form)
 
     def shop(self, is_over):
-        self.check_out()
-        actions = [self.add, self.edit, self.check_out, self.log_in_or_out]
+        self.try_to_order()
+        actions = [self.add, self.edit, self.try_to_order, self.log_in_or_out]
         while not is_over.wait(self.rng.uniform(0, 0.4)):
-            self.checkout_forms = self.forms("/checkout") or self.checkout_forms
             self.rng.choices(actions, weights=[4, 2, 2, 2])[0]()
             self.tally["pages with a pending cart"] += 'class="pending"' in self.html
         # A guest cart belongs to no account.
@@ -226,9 +215,6 @@ class Shopper(Browser):
             times = sum(suffixes[name] for name in names)
             allowed = (0, 1) if names & self.removed else (1,)
             assert times in allowed, f"{self.user}: {sku} {add_id} counts {times} times"
-        quantities = {each["quantity"] for each in additions if each["sku"] == self.edited}
-        missing = set(self.settings.values()) - {0} - quantities
-        assert not missing, f"{self.user}: the settings {missing} of {self.edited} are lost"
 
 
 def kill_nodes(rng):
