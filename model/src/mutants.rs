@@ -288,6 +288,7 @@ pub const SIMULATED: &[Mutant] = &[
     Mutant::NamesakeIdKept,
     Mutant::FollowsAnyCaller,
     Mutant::SurveySkipsContacts,
+    Mutant::CallersUnreported,
 ];
 
 const fn caught(mutant: Mutant, preset: &'static str, property: Property) -> Caught {

@@ -483,6 +483,8 @@ mutants! {
     FollowsAnyCaller = "follows-any-caller" of "I4",
     /// A node that bootstraps does not probe the other nodes that have contacted its seeds.
     SurveySkipsContacts = "survey-skips-contacts" of "I4",
+    /// A waiting node does not report the members that dial it to the nodes that probe it.
+    CallersUnreported = "callers-unreported" of "I4",
 }
 
 impl Mutant {

@@ -485,22 +485,27 @@ async fn caller_of_a_dead_member(template: &Template) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_with_other_seeds_follows_them_and_not_a_caller_that_lists_its_name() {
+async fn caller_that_lists_a_name_is_not_followed_past_other_seeds_and_blocks_every_bootstrap() {
     let old = Template::new(2, 2);
     let caller = caller_of_a_dead_member(&old).await;
     let mut new = Template::new(2, 0);
     new.configs[0].listen = old.configs[0].listen;
     new.configs[0].seed = vec![new.address(0), new.address(1)];
+    new.configs[1].seed = vec![new.address(0)];
 
-    let mut starting = new.start_all(0..2);
+    let starting = new.start_all(0..2);
     let foreign = format!("in cluster {:016x}", caller.status().cluster);
     new.waits(0, &foreign).await;
     for word in [&foreign, "--seed", "another address"] {
         new.refuses(0, 1, word).await;
     }
 
-    let bootstrapped = new.bootstrap(1, 2).await.expect("nobody dials the second node");
-    assert_eq!(started(starting.remove(0)).await.status().cluster, bootstrapped.cluster.0);
+    // Nobody dials the second node, but the first one tells it of the caller.
+    new.waits(1, &format!("a member at {} dials it", old.address(1))).await;
+    for word in [&format!("{:016x}", caller.status().cluster), "--seed"] {
+        new.refuses(1, 1, word).await;
+    }
+    starting.iter().for_each(JoinHandle::abort);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -68,6 +68,7 @@ pub struct WaitingNode {
     pub has_zone: bool,
     /// Whether it is about to bootstrap a cluster.
     pub is_bootstrapping: bool,
-    /// The addresses of the waiting nodes that have recently probed it, if they were asked for.
+    /// The addresses of the members that have recently dialled it and, if they were asked for, of
+    /// the waiting nodes that have recently probed it.
     pub contacts: Vec<String>,
 }

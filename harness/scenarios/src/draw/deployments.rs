@@ -113,6 +113,12 @@ impl Scenario {
             planner.install_foreign(&foreign);
             let reused = planner.pick(&foreign);
             let is_reused = planner.rng.chance(0.7);
+            if is_reused && planner.rng.chance(0.7) {
+                // Its dials would block every `init`, so they resume only afterwards.
+                for machine in foreign {
+                    planner.interrupt(machine, 5_000, Action::Cut, Action::Reconnect);
+                }
+            }
             planner.install_own(is_reused.then_some(reused));
         } else {
             planner.install_own(None);
@@ -209,6 +215,8 @@ impl Planner<'_> {
         }
         self.install(0, joiner, OWN, seeds.into());
         self.now_ms += self.rng.between(500, 2_000);
+        // The joiner's dials would block the other service's `init`.
+        self.interrupt(joiner, 1_000, Action::Stop, Action::Start);
         self.install_foreign(&foreign);
 
         let for_ms = self.rng.between(4_000, 8_000);
@@ -257,7 +265,13 @@ impl Planner<'_> {
 
         // `init --if-needed` first waits 7 s. The last step keeps the faults in force meanwhile.
         self.now_ms += self.rng.between(7_000, 9_000);
-        self.add(0, seeds[0], Action::Init { expect: seeds.len(), despite_silence });
+        let mut asked = seeds[0];
+        if self.rng.chance(0.5) {
+            // No member dials a new machine that is not a seed.
+            asked = self.new_machine(Name(self.installed as u8 + 1));
+            self.install(0, asked, OWN, self.seeds.clone());
+        }
+        self.add(0, asked, Action::Init { expect: seeds.len(), despite_silence });
         self.add(4_000, seeds[0], Action::Start);
     }
 
@@ -429,6 +443,7 @@ mod tests {
             "is also running as node",
             "may serve in its original's place",
             "exits: Unusable",
+            "has contacted a waiting node",
             "its seeds belong to different clusters",
             "refused a bootstrap request: no seed has a cluster",
             "refused a bootstrap request: seed 192.0.2.2:7400 is up",

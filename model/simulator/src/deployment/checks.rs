@@ -198,7 +198,8 @@ impl Deployment {
                 };
                 let seed_addresses = witness.last_seed_addresses.clone();
                 let new = Bootstrap { cluster: *cluster, machine, called_us, seed_addresses };
-                let checked = self.check_bootstrap(&new, callers);
+                let callers = callers | &self.callers_of_seeds(machine, called_us);
+                let checked = self.check_bootstrap(&new, &callers);
                 self.bootstraps.push(new);
                 (Property::InitsMakeOneCluster, checked)
             }
@@ -222,6 +223,25 @@ impl Deployment {
         if let Err(what) = checked {
             self.violate(machine, property, &what);
         }
+    }
+
+    /// Returns the addresses of the members that have dialled another empty seed of a machine
+    /// shortly before `at_us`.
+    fn callers_of_seeds(&self, machine: usize, at_us: u64) -> BTreeSet<String> {
+        let recent_us = at_us.saturating_sub(CALLER_WAIT_US)..at_us;
+        let mut callers = BTreeSet::new();
+        for seed in self.seed_addresses(machine).iter().filter_map(|seed| self.listener(seed)) {
+            if let Machine { process: Process::Starting(starting), store, .. } =
+                &self.machines[&seed]
+                && seed != machine
+                && store.bound.is_none()
+            {
+                let dials = starting.witness.dials.iter();
+                let recent = dials.filter(|(_, dialled_us)| recent_us.contains(dialled_us));
+                callers.extend(recent.map(|(address, _)| address.clone()));
+            }
+        }
+        callers
     }
 
     /// Checks that no seed or caller has a cluster, and that no concurrent `init` has created one.
@@ -341,6 +361,9 @@ impl Deployment {
             (None, Some(cluster)) => vec![Advice::AddSeedOf(cluster)],
             (None, None) if self.clusters_of(&self.serving_seeds(machine)).len() > 1 => {
                 vec![Advice::KeepSeedsOfOneCluster]
+            }
+            (None, None) if !self.callers_of_seeds(machine, self.now_us).is_empty() => {
+                vec![Advice::AddSeedOfCaller, Advice::AddSeedOrRepair]
             }
             (None, None) => vec![
                 Advice::AddSeedOrInit(address.clone()),

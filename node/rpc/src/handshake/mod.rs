@@ -101,7 +101,7 @@ pub enum Kind {
     Probe {
         /// The node's advertised address.
         address: String,
-        /// Whether a peer that waits too is to list its [`WaitingNode::contacts`].
+        /// Whether a peer that waits too is to list all its [`WaitingNode::contacts`].
         wants_contacts: bool,
     },
 }

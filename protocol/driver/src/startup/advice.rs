@@ -14,7 +14,7 @@ const SALVAGE: &str = "If a majority of the stores is unusable, keep all data di
 pub enum Advice {
     /// For an empty store at this address, which has found no cluster.
     AddSeedOrInit(Arc<str>),
-    /// For an empty store that only its callers have a cluster for.
+    /// For an empty store whose seeds have no cluster, although members dial it or them.
     AddSeedOfCaller,
     /// For an empty store that has found no cluster, and a node that rejects its probes.
     AddSeedOrRepair,

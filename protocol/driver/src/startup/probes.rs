@@ -100,7 +100,7 @@ pub(super) enum Source {
     Seed,
     /// A connecting member announced it.
     Caller,
-    /// A waiting node announced it, to this node or to another.
+    /// A waiting node announced it, or has been contacted from it.
     Contact,
 }
 
@@ -210,6 +210,13 @@ impl Probes {
         let mut silence = None;
         for (target, result) in &self.0 {
             match result {
+                ProbeResult::Cluster(cluster, _) if target.source == Source::Contact => {
+                    let advice = Advice::AddSeedOfCaller;
+                    return Some(format!(
+                        "{target} has contacted a waiting node, and is in cluster {cluster}. \
+                         {advice}"
+                    ));
+                }
                 ProbeResult::Cluster(cluster, _) => {
                     return Some(format!("{target} belongs to cluster {cluster}"));
                 }
@@ -240,6 +247,9 @@ impl Probes {
             Some(advice)
         } else if self.0.iter().any(|(_, result)| matches!(result, ProbeResult::Refused(_))) {
             Some(Advice::AddSeedOrRepair)
+        } else if self.waiting().any(|node| !node.contacts.is_empty()) {
+            // Outside a survey, a node reports only its callers.
+            Some(Advice::AddSeedOfCaller)
         } else if self.bootstrap_objection(true).is_none() {
             Some(Advice::AddSeedOrInit(me.address.clone()))
         } else {
@@ -283,7 +293,12 @@ impl fmt::Display for Probes {
         let others = self.0.iter().filter(|(_, result)| *result != ProbeResult::Itself);
         let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
             ProbeResult::Cluster(cluster, _) => format!("{target} belongs to cluster {cluster}"),
-            ProbeResult::Waiting(_) => format!("{target} is also waiting"),
+            ProbeResult::Waiting(node) => match node.contacts.first() {
+                Some(caller) => {
+                    format!("{target} is also waiting, but a member at {caller} dials it")
+                }
+                None => format!("{target} is also waiting"),
+            },
             ProbeResult::Refused(why) => format!("{target} is up, but cannot be probed ({why})"),
             ProbeResult::Failed(why) | ProbeResult::Silent(why) => {
                 format!("{target} is unreachable ({why})")
