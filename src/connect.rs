@@ -1,16 +1,13 @@
 //! Flags, connection and errors that all client commands share.
 
-use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
-    Client, ClientConfig, ConnectOptions, Connection, Error, Options, Refusal, Role, Tls,
-    service::Directory,
+    Client, ClientConfig, ConnectOptions, Error, Options, Refusal, Role, Tls, service::Directory,
 };
 use cartwheel_protocol::id::ClusterId;
 use data_encoding::HEXLOWER_PERMISSIVE;
-use futures::future::join_all;
-use tokio::net::lookup_host;
 
 use crate::exit::{Exit, Failure};
 
@@ -184,41 +181,31 @@ impl Target {
         })
     }
 
-    /// Connects for a command that vouches for data (I1). It waits even for a slow address, and
-    /// fails if that has another cluster, or if most addresses may belong to one that is down.
+    /// Connects for a command that vouches for data (I1), and fails on any [doubt](Self::doubt).
     pub(crate) async fn connect_to_vouch(&self) -> Result<Client, Failure> {
         let client = self.connect().await?;
-        let given = BTreeSet::from_iter(self.node.iter().map(String::as_str));
-        if self.cluster.is_some() || given.len() < 2 {
-            return Ok(client);
+        match self.doubt(&client).await? {
+            Some(doubt) => Err(Failure::new(Exit::Unknown, format!("nothing was done: {doubt}"))),
+            None => Ok(client),
         }
+    }
 
-        let directory = layout_of(&client)?;
-        let cluster = ClusterId(directory.cluster);
-        let how = self.connecting()?;
-        let opened = join_all(given.iter().map(|address| Connection::open(address, &how))).await;
-        let mut silent = Vec::new();
-        for (address, opened) in given.iter().zip(opened) {
-            match opened.map(|connection| connection.cluster()) {
-                Ok(found) if found == cluster => {}
-                Ok(other) => {
-                    return Err(two_clusters(&format!(
-                        "the addresses lead to two clusters: {cluster} and {other} at {address}"
-                    )));
-                }
-                Err(_) if is_member_address(&directory, address).await => {}
-                Err(_) => silent.push(*address),
-            }
+    /// Returns why the client's cluster may be the wrong one: most addresses may belong to one that
+    /// is down. It waits even for a slow address, and fails if that has another cluster.
+    pub(crate) async fn doubt(&self, client: &Client) -> Result<Option<String>, Failure> {
+        if self.cluster.is_some() || self.node.is_empty() {
+            return Ok(None);
         }
-        if 2 * silent.len() <= given.len() {
-            return Ok(client);
-        }
-        let why = format!(
-            "cluster {cluster} may be the wrong one: {} are silent, and not its members; nothing \
-             was done, so start those nodes, correct --node, or confirm with --cluster {cluster}",
+        let silent = client.silent_majority().await;
+        let Some(silent) = silent.map_err(|why| two_clusters(&why.to_string()))? else {
+            return Ok(None);
+        };
+        let cluster = ClusterId(layout_of(client)?.cluster);
+        Ok(Some(format!(
+            "cluster {cluster} may be the wrong one: {} are silent, and not its members; start \
+             those nodes, correct --node, or confirm with --cluster {cluster}",
             silent.join(", ")
-        );
-        Err(Failure::new(Exit::Unknown, why))
+        )))
     }
 
     /// Like [`Self::connect_to_vouch`], but first refuses a client's certificate.
@@ -247,20 +234,6 @@ fn two_clusters(why: &str) -> Failure {
     let ids = why.split(' ').filter(|word| parse_cluster(word).is_ok());
     let flags = Vec::from_iter(ids.map(|id| format!("--cluster {id}"))).join(" or ");
     Failure::arguments(format!("{why}; correct --node, or choose {flags}"))
-}
-
-/// Returns whether `address` is that of a listed node, perhaps under another host name.
-async fn is_member_address(directory: &Directory, address: &str) -> bool {
-    let members = directory.members.iter().chain(&directory.joining);
-    let members = members.chain(directory.layout().draining());
-    let listed: Vec<&str> = members.map(|member| &*member.address).collect();
-    if listed.contains(&address) {
-        return true;
-    }
-    // A name that does not resolve matches no other.
-    let resolve = async |name: &str| Vec::from_iter(lookup_host(name).await.into_iter().flatten());
-    let own = resolve(address).await;
-    join_all(listed.into_iter().map(resolve)).await.concat().iter().any(|at| own.contains(at))
 }
 
 fn layout_of(client: &Client) -> Result<Arc<Directory>, Failure> {

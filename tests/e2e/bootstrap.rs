@@ -122,6 +122,9 @@ async fn commands_refuse_the_addresses_of_two_clusters_unless_one_is_named() {
     for command in [&["wait"][..], &["status"], &["reap"], &["backup", "--to", &to]] {
         let (code, said) = cartwheel(&[command, &["--node", &nodes]].concat());
         assert!(code == 2 && said.contains(&dead) && said.contains(&down), "{code}: {said}");
+        if command == ["status"] {
+            assert!(said.contains(&member) && !said.starts_with("healthy"), "a report: {said}");
+        }
         let (code, said) = cartwheel(&[command, &["--node", &nodes, "--cluster", &id]].concat());
         assert!(code == 0 || said.starts_with("not healthy"), "{command:?}: {said}");
     }

@@ -89,8 +89,9 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no seed returns a layout, and [`Error::Invalid`] if the
-    /// seeds lead to two clusters. [`ConnectOptions::cluster`] chooses between them. If a slow seed
-    /// reveals the second cluster after this has returned, all operations fail with that error.
+    /// seeds lead to two clusters. [`ConnectOptions::cluster`] chooses between them. Without it, a
+    /// seed that the responding cluster does not list is awaited until its dial ends. If another
+    /// slow seed reveals a second cluster later, all operations fail with that error.
     pub async fn connect(
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, Error> {
@@ -113,14 +114,21 @@ impl Client {
             Routes::new(config.connecting.clone(), seeds).with_local(config.local.clone()),
         );
         let timeout = config.connecting.connect.saturating_add(config.connecting.handshake);
-        let directory = routes.connect(timeout.max(Duration::from_secs(5))).await?;
-
-        // The name of a dead member may never resolve, so a majority has to suffice.
-        let members = directory.members.iter().chain(&directory.joining);
-        let listed = members.chain(directory.layout().draining());
-        let names: Vec<&str> = listed.map(|member| &*member.address).collect();
-        config.connecting.await_names(&names, names.len() / 2 + 1).await;
+        routes.connect(timeout.max(Duration::from_secs(5))).await?;
         Ok(Self { routes, config, reading: Arc::default() })
+    }
+
+    /// Dials every address behind the seeds, however slow. If most are silent and not listed by the
+    /// cluster, returns those: they may be the rest of the right cluster (I1).
+    ///
+    /// # Errors
+    /// Returns [`Error::Invalid`] if the seeds lead to two clusters.
+    #[doc(hidden)]
+    pub async fn silent_majority(&self) -> Result<Option<Vec<String>>, Error> {
+        let mut addresses = self.routes.account_for_seeds().await?;
+        let total = addresses.len();
+        addresses.retain(|_, is_accounted_for| !*is_accounted_for);
+        Ok((2 * addresses.len() > total).then(|| addresses.into_keys().collect()))
     }
 
     /// Returns the cached layout, which may be out of date. Requests refresh it in the background

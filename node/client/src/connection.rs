@@ -100,6 +100,12 @@ impl ConnectOptions {
         if self.address_translator.is_none() { names::cached(address) } else { Vec::new() }
     }
 
+    /// Returns where a dial of `address` goes, or nothing if its name is not resolved yet.
+    pub(crate) fn dialled_addresses(&self, address: &str) -> Vec<SocketAddr> {
+        let Ok(address) = self.translate(address) else { return Vec::new() };
+        address.parse().map_or_else(|_| names::cached(&address), |literal| vec![literal])
+    }
+
     /// Returns the `host:port` to dial for `address`.
     pub(crate) fn translate(&self, address: &str) -> Result<String, ConnectionError> {
         let Some(translator) = &self.address_translator else { return Ok(address.to_owned()) };

@@ -50,11 +50,18 @@ pub(crate) struct Args {
 
 /// Prints the state of every node.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
-    let (members, answers) = block_on(async {
-        let client = args.target.connect_to_vouch().await?;
-        client.states(args.target.timeout).await.map_err(failure)
+    let (doubt, (members, answers)) = block_on(async {
+        let client = args.target.connect().await?;
+        let doubt = args.target.doubt(&client).await?;
+        Ok((doubt, client.states(args.target.timeout).await.map_err(failure)?))
     })?;
-    let Verdict { is_healthy, summary, headline, details } = verdict(&members, &answers);
+    let Verdict { mut is_healthy, mut summary, mut headline, details } =
+        verdict(&members, &answers);
+    if is_healthy && doubt.is_some() {
+        is_healthy = false;
+        summary = "health unknown: all nodes answer, but this may be the wrong cluster".to_owned();
+        headline.clone_from(&summary);
+    }
     let survives = survival(&members, &answers);
     let warning = members.view.as_ref().and_then(shortage);
     if args.target.json {
@@ -74,6 +81,9 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         } else {
             print_errors(&answers);
         }
+    }
+    if let Some(doubt) = doubt {
+        return Err(Failure::new(Exit::Unknown, doubt));
     }
     Ok(if is_healthy { Exit::Done } else { Exit::Failed })
 }

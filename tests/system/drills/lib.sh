@@ -79,6 +79,8 @@ set_up() {
 
 # Creates two access tokens and the first data, and starts the shoppers.
 populate() {
+    # shellcheck disable=SC2034 # The backup recipe reads it.
+    CLUSTER=$(cartwheel init "${CARTWHEEL_NODE%%,*}" --if-needed --json | jq -er .cluster)
     cartwheel token create operator --right admin >operator.token
     recipe create-token
     start_shoppers

@@ -3,17 +3,19 @@
 use std::{
     collections::BTreeMap,
     io,
+    net::SocketAddr,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use cartwheel_client::{
-    AddressTranslator, Client, ClientConfig, Connection, Error, Options, Target,
+    AddressTranslator, Client, ClientConfig, ConnectOptions, Connection, Error, Options, Target,
 };
 use cartwheel_protocol::{
     id::{ClusterId, NodeId},
     request::{Refusal, Response},
 };
+use cartwheel_rpc::names;
 
 use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id};
 
@@ -84,6 +86,67 @@ async fn second_cluster_at_a_members_address_is_refused_without_waiting_for_a_sl
     let why = tokio::time::timeout(LONG, refused).await.unwrap().unwrap_err().to_string();
     assert!(why.contains(&format!("{CLUSTER} at {}", cluster.addresses[1])), "{why}");
     assert!(why.contains(&format!("{} at {}", ClusterId(0xbad), cluster.addresses[2])), "{why}");
+}
+
+#[tokio::test]
+async fn slow_seed_that_the_first_cluster_does_not_list_is_awaited() {
+    let near = Cluster::start().await;
+    let mut far = Cluster::start().await;
+    let slow = far.replace(0, ClusterId(0xfa2), node_id(0)).await;
+    slow.handshake_latency.set(5 * SHORT).unwrap();
+    let mut config = ClientConfig::default();
+    config.connecting.handshake = LONG;
+
+    let seeds = [&far.addresses[0], &near.addresses[0]];
+    let refused = Client::connect_with(seeds, config).await.err().expect("two clusters");
+    assert!(refused.to_string().contains("two clusters"), "{refused}");
+}
+
+#[tokio::test]
+async fn silent_seed_delays_a_client_only_if_it_may_have_another_cluster() {
+    let cluster = Cluster::start().await;
+    let retired = Cluster::start().await;
+    for node in [&cluster.nodes[0], &retired.nodes[0]] {
+        node.handshake_latency.set(100 * LONG).unwrap();
+    }
+    let alias = cluster.addresses[0].replace("127.0.0.1", "alias.test");
+    names::define("alias.test", vec![cluster.addresses[0].parse().unwrap()]);
+
+    for (silent, id, handshake) in [
+        (&alias, None, 100 * LONG),
+        (&retired.addresses[0], Some(CLUSTER), 100 * LONG),
+        (&retired.addresses[0], None, 10 * SHORT),
+    ] {
+        let connecting = ConnectOptions { cluster: id, handshake, ..ConnectOptions::default() };
+        let config = ClientConfig { connecting, ..ClientConfig::default() };
+        let connected = Client::connect_with([silent, &cluster.addresses[1]], config);
+        tokio::time::timeout(LONG, connected).await.expect(silent).expect(silent);
+    }
+}
+
+#[tokio::test]
+async fn each_address_of_a_name_counts_towards_a_silent_majority() {
+    let mut cluster = Cluster::start().await;
+    let mut other = Cluster::start().await;
+    for at in [1, 2] {
+        cluster.kill(at).await;
+        other.kill(at).await;
+    }
+    let silent_behind = async |host: &str, addresses: &[String]| {
+        // The name also has IPv6 addresses, at which nobody listens.
+        let ipv4 = addresses.iter().map(|address| address.parse::<SocketAddr>().unwrap());
+        let ipv6 =
+            other.addresses.iter().skip(1).map(|at| at.replace("127.0.0.1", "[::ffff:127.0.0.1]"));
+        names::define(host, ipv4.chain(ipv6.map(|at| at.parse().unwrap())).collect());
+        let client = Client::connect([format!("{host}:1")]).await.unwrap();
+        client.silent_majority().await.unwrap()
+    };
+
+    assert_eq!(silent_behind("members.test", &cluster.addresses).await, None);
+    let mut addresses = [&cluster.addresses[..1], &other.addresses[1..]].concat();
+    assert_eq!(silent_behind("half.test", &addresses[..2]).await, None);
+    addresses[1..].sort();
+    assert_eq!(silent_behind("most.test", &addresses).await.as_deref(), Some(&addresses[1..]));
 }
 
 /// Outdated DNS records: each address in the map leads to another one.
