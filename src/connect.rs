@@ -4,7 +4,10 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
-    Client, ClientConfig, ConnectOptions, Error, Options, Refusal, Role, Tls, service::Directory,
+    CertificateProblem, Client, ClientConfig, ConnectError, ConnectOptions, ConnectionError, Error,
+    Options, Refusal, Role, Tls,
+    handshake::{HandshakeError, Refused},
+    service::Directory,
 };
 use cartwheel_protocol::id::ClusterId;
 use data_encoding::HEXLOWER_PERMISSIVE;
@@ -154,30 +157,40 @@ impl Target {
         } else {
             self.node.clone()
         };
-        Client::connect_with(nodes, config).await.map_err(|error| {
-            if let Error::Invalid(why) = &error {
-                return two_clusters(why);
+        Client::open(nodes, config).await.map_err(|error| self.explain(&error))
+    }
+
+    /// Adds the remedy to the error of a connection.
+    fn explain(&self, error: &ConnectError) -> Failure {
+        let cause: &ConnectionError = match error {
+            ConnectError::Dial(_, cause) => cause,
+            ConnectError::NoLayout(_) => return Failure::crashed(error),
+            ConnectError::TwoClusters(one, _, other, _) => {
+                return Failure::arguments(format!(
+                    "{error}; correct --node, or choose --cluster {one} or --cluster {other}"
+                ));
             }
-            if error.to_string().contains("certificate expired") {
-                return Failure::crashed(format!("{error}; renew it with `cartwheel cert`"));
+        };
+        let source = self.certificate.source();
+        Failure::crashed(match (cause.certificate_problem(), cause) {
+            (Some(CertificateProblem::Expired), _) => {
+                format!("{error}; renew it with `cartwheel cert`")
             }
-            if error.to_string().contains("UnknownIssuer") {
-                let why = "the node's certificate is not signed by a CA in the ca.crt of";
-                return Failure::crashed(format!("{error}; {why} {}", self.certificate.source()));
+            (Some(CertificateProblem::UnknownIssuer), _) => format!(
+                "{error}; the node's certificate is not signed by a CA in the ca.crt of {source}"
+            ),
+            (Some(CertificateProblem::Refused), _) => {
+                format!("{error}; the node refuses the tls.crt of {source}")
             }
-            if error.to_string().contains("received fatal alert") {
-                let why = "the node refuses the tls.crt of";
-                return Failure::crashed(format!("{error}; {why} {}", self.certificate.source()));
-            }
-            if error.to_string().contains("TLS") {
-                return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));
-            }
-            let has_answered = ["waiting for a cluster", "never switches clusters"];
-            if has_answered.iter().any(|words| error.to_string().contains(words)) {
-                return Failure::crashed(error);
-            }
-            let hint = "is a cluster running? Start one with `cartwheel dev`, or use --node";
-            Failure::crashed(format!("{error}; {hint}"))
+            (
+                None,
+                ConnectionError::Insecure { .. }
+                | ConnectionError::Handshake(HandshakeError::Refused(Refused::NeedsTls)),
+            ) => format!("{error} (--tls DIR, or CARTWHEEL_TLS)"),
+            (None, ConnectionError::Handshake(HandshakeError::Refused(_))) => error.to_string(),
+            (None, _) => format!(
+                "{error}; is a cluster running? Start one with `cartwheel dev`, or use --node"
+            ),
         })
     }
 
@@ -196,8 +209,7 @@ impl Target {
         if self.cluster.is_some() || self.node.is_empty() {
             return Ok(None);
         }
-        let silent = client.silent_majority().await;
-        let Some(silent) = silent.map_err(|why| two_clusters(&why.to_string()))? else {
+        let Some(silent) = client.silent_majority().await.map_err(|why| self.explain(&why))? else {
             return Ok(None);
         };
         let cluster = ClusterId(layout_of(client)?.cluster);
@@ -227,13 +239,6 @@ impl Target {
         let options = options.with_timeout(self.timeout);
         if quorum.strict { options.strict() } else { options }
     }
-}
-
-/// Adds the remedy to a message that names two clusters.
-fn two_clusters(why: &str) -> Failure {
-    let ids = why.split(' ').filter(|word| parse_cluster(word).is_ok());
-    let flags = Vec::from_iter(ids.map(|id| format!("--cluster {id}"))).join(" or ");
-    Failure::arguments(format!("{why}; correct --node, or choose {flags}"))
 }
 
 fn layout_of(client: &Client) -> Result<Arc<Directory>, Failure> {

@@ -324,6 +324,7 @@ fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
     assert_eq!(cert(dir, &["node", "n1", "--valid-for", "5s"]).0, 0);
     n1.await_log("the certificate expired at");
     assert_eq!(n1.until(&admin, &["get", "colour"], "the node's certificate expired at"), 255);
+    assert_eq!(n1.until(&admin, &["get", "colour"], "renew it with `cartwheel cert`"), 255);
     let (code, said) = others[0].run(&admin, &["status"]);
     assert!(code == 1 && said.contains("the node's certificate expired at"), "{code}: {said}");
     let ready = n1.get("/ready", &token);

@@ -20,7 +20,7 @@ use cartwheel_campaign::{
     workload::{ATOMIC_BUCKET, Workload},
 };
 use cartwheel_checker::Verdict;
-use cartwheel_client::{Bucket, Spread};
+use cartwheel_client::{Bucket, ConnectError, ConnectionError, Spread, handshake::HandshakeError};
 use cartwheel_environment::ZoneLatency;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
@@ -123,7 +123,9 @@ pub(super) async fn run(
 /// Explains a failed connection.
 fn connection_error(why: &anyhow::Error) -> BadArguments {
     let mut text = format!("--against: {why:#}");
-    if text.contains("invalid handshake") {
+    if let Some(ConnectError::Dial(_, cause)) = why.downcast_ref()
+        && matches!(**cause, ConnectionError::Handshake(HandshakeError::Malformed(_)))
+    {
         text += "; give the address of a node's --listen, not an HTTP port, or use --target to \
                  test another store";
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cartwheel_client::{Client, ClientConfig, ClusterId, ConnectOptions, Error};
+use cartwheel_client::{Client, ClientConfig, ClusterId, ConnectError, ConnectOptions};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -50,13 +50,13 @@ impl LazyClient {
     ///
     /// # Errors
     /// No node responds with the layout.
-    pub fn connect(&self) -> BoxFuture<'_, Result<Client, Error>> {
+    pub fn connect(&self) -> BoxFuture<'_, Result<Client, ConnectError>> {
         Box::pin(async {
             let current = Arc::clone(&self.current.lock());
             let connect = || {
                 let connecting = self.options.lock().clone();
                 let config = ClientConfig { connecting, ..ClientConfig::default() };
-                Box::pin(Client::connect_with(&current.addresses, config))
+                Box::pin(Client::open(current.addresses.clone(), config))
             };
             current.client.get_or_try_init(connect).await.cloned()
         })

@@ -18,7 +18,7 @@ use crate::{
     attempts::{self, OperationResult},
     clocks::Reading,
     connection::ConnectOptions,
-    error::Error,
+    error::{ConnectError, Error},
     route::Routes,
     service::{Directory, LocalNode},
     values::{Context, Found, LocalReplica, Options, Target, Written},
@@ -106,7 +106,15 @@ impl Client {
         addresses: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, Error> {
-        let seeds: Vec<String> = addresses.into_iter().map(Into::into).collect();
+        Ok(Self::open(addresses.into_iter().map(Into::into).collect(), config).await?)
+    }
+
+    /// Connects like [`Client::connect_with`], for a caller that explains failures.
+    ///
+    /// # Errors
+    /// Fails if no seed returns a layout, or if the seeds lead to two clusters.
+    #[doc(hidden)]
+    pub async fn open(seeds: Vec<String>, config: ClientConfig) -> Result<Self, ConnectError> {
         let names: Vec<&str> = seeds.iter().map(String::as_str).collect();
         config.connecting.await_names(&names, 1).await;
 
@@ -122,9 +130,9 @@ impl Client {
     /// cluster, returns those: they may be the rest of the right cluster (I1).
     ///
     /// # Errors
-    /// Returns [`Error::Invalid`] if the seeds lead to two clusters.
+    /// Fails if the seeds lead to two clusters.
     #[doc(hidden)]
-    pub async fn silent_majority(&self) -> Result<Option<Vec<String>>, Error> {
+    pub async fn silent_majority(&self) -> Result<Option<Vec<String>>, ConnectError> {
         let mut addresses = self.routes.account_for_seeds().await?;
         let total = addresses.len();
         addresses.retain(|_, is_accounted_for| !*is_accounted_for);

@@ -1,10 +1,14 @@
 //! Client errors, which distinguish definite failures from unknown outcomes.
 
+use std::sync::Arc;
+
 use cartwheel_protocol::{
     client::retry::{Ambiguity, Failure},
-    id::AddId,
+    id::{AddId, ClusterId},
     request::Refusal,
 };
+
+use crate::connection::ConnectionError;
 
 /// The error of a client operation.
 ///
@@ -93,6 +97,30 @@ impl Error {
             | Self::BadValue(_)
             | Self::Contended
             | Self::Invalid(_) => true,
+        }
+    }
+}
+
+/// Why a client could not connect, in more detail than [`Error`] has.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// Every dial has failed. This is the first seed, and its error.
+    #[error("no node could be reached: {0}: {1}")]
+    Dial(String, Arc<ConnectionError>),
+    /// No node has returned a layout, for this reason.
+    #[error("no node could be reached: {0}")]
+    NoLayout(String),
+    /// The seeds lead to these clusters, each at this address.
+    #[error("the addresses lead to two clusters: {0} at {1}, and {2} at {3}")]
+    TwoClusters(ClusterId, String, ClusterId, String),
+}
+
+impl From<ConnectError> for Error {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Dial(address, why) => Self::Unreachable(format!("{address}: {why}")),
+            ConnectError::NoLayout(why) => Self::Unreachable(why),
+            ConnectError::TwoClusters(..) => Self::Invalid(error.to_string()),
         }
     }
 }

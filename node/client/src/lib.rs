@@ -139,6 +139,7 @@ pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 pub use {
     barrier::obstacles,
     cartwheel_rpc::{
+        connect::CertificateProblem,
         copies,
         error_code::ErrorCode,
         handshake, http_route,
@@ -147,5 +148,6 @@ pub use {
         tls::{read_names, read_pem},
     },
     connection::{Attempt, Connection},
+    error::ConnectError,
     listing::{PageMismatch, check_page},
 };

@@ -10,6 +10,7 @@ use std::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use rustix::net::sockopt;
 use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::rustls::{self, CertificateError};
 
 use cartwheel_protocol::membership::IdentityResponse;
 
@@ -17,7 +18,7 @@ use crate::{
     handshake::{self, HandshakeError, Hello, Refused, Welcome},
     names,
     stream::Stream,
-    tls::Tls,
+    tls::{PeerExpired, Tls},
 };
 
 /// The head start of an attempt to connect, before the host's next address is tried (RFC 8305).
@@ -71,7 +72,35 @@ pub enum ConnectionError {
     Undecodable(String),
 }
 
+/// Why one side of a connection has rejected the other's certificate.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum CertificateProblem {
+    /// The node's certificate has expired.
+    Expired,
+    /// None of the dialler's CAs has signed the node's certificate.
+    UnknownIssuer,
+    /// The node refuses the dialler's certificate.
+    Refused,
+}
+
 impl ConnectionError {
+    /// Returns the problem with a certificate that has caused this error, if it is a common one.
+    #[doc(hidden)]
+    pub fn certificate_problem(&self) -> Option<CertificateProblem> {
+        // In TLS 1.3 the node's rejection arrives only after the TLS handshake.
+        let (Self::Insecure { why, .. } | Self::Handshake(HandshakeError::Io(why))) = self else {
+            return None;
+        };
+        let cause = why.get_ref()?;
+        match cause.downcast_ref() {
+            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                Some(CertificateProblem::UnknownIssuer)
+            }
+            Some(rustls::Error::AlertReceived(_)) => Some(CertificateProblem::Refused),
+            Some(_) | None => cause.is::<PeerExpired>().then_some(CertificateProblem::Expired),
+        }
+    }
+
     /// Returns whether a peer refused this node because this node's store is stale.
     #[doc(hidden)]
     pub fn is_behind(&self) -> bool {

@@ -41,7 +41,7 @@ impl SharedClient {
     /// # Errors
     /// No node tells the layout.
     pub async fn connect(&self) -> Result<Client, Error> {
-        self.library.connect().await
+        Ok(self.library.connect().await?)
     }
 
     /// Executes one operation.

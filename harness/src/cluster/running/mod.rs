@@ -78,7 +78,7 @@ impl RunningCluster {
         let cluster = Self {
             began: Instant::now(),
             prefix: format!("campaign-{:016x}/", Uuid::new_v4().as_u64_pair().1),
-            client: shared.connect().await?,
+            client: shared.library.connect().await?,
             shared,
             roster,
             seats: Mutex::default(),

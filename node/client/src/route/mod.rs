@@ -43,7 +43,7 @@ use tokio::{runtime::Handle, time::sleep};
 
 use crate::{
     connection::{ConnectOptions, Connection, ConnectionError},
-    error::Error,
+    error::ConnectError,
     service::{Directory, LocalNode},
     values::Target,
 };
@@ -71,7 +71,7 @@ pub(crate) struct Routes {
     /// The cluster that the first dials reached first, and its address.
     first_reached: OnceLock<(ClusterId, String)>,
     /// The error of all operations, once one of those dials has reached another cluster.
-    two_clusters: OnceLock<Error>,
+    two_clusters: OnceLock<ConnectError>,
     directory: Mutex<Option<Arc<Directory>>>,
     refreshed: Mutex<Option<Instant>>,
     endpoints: Mutex<BTreeMap<String, Arc<Endpoint>>>,
@@ -95,7 +95,7 @@ pub(crate) struct Route {
 }
 
 /// The opening of a connection.
-type Dial = BoxFuture<'static, Result<Arc<Connection>, String>>;
+type Dial = BoxFuture<'static, Result<Arc<Connection>, Arc<ConnectionError>>>;
 
 /// One address: its connection, its last failure, its requests in flight.
 #[derive(Default)]
@@ -297,7 +297,8 @@ impl Routes {
         }
 
         let connecting = ConnectOptions { cluster, ..self.connecting.clone() };
-        let connection = endpoint.dial(connecting, wrong_node).await?;
+        let connection =
+            endpoint.dial(connecting, wrong_node).await.map_err(|why| describe(&why))?;
         // The dial may have begun before the cluster was known.
         Some(connection)
             .filter(is_ours)
@@ -606,7 +607,7 @@ impl Endpoint {
         self: Arc<Self>,
         connecting: ConnectOptions,
         wrong_node: Option<NodeId>,
-    ) -> Result<Arc<Connection>, String> {
+    ) -> Result<Arc<Connection>, Arc<ConnectionError>> {
         // Another dial may have ended since the caller looked.
         let fits = |open: &Arc<Connection>| {
             connecting.cluster.is_none_or(|id| id == open.cluster())
@@ -616,30 +617,21 @@ impl Endpoint {
             Some(connection) => Ok(connection),
             None => Connection::open(&self.address, &connecting).await.map(Arc::new),
         };
-        let opened = opened.map_err(|closed| self.describe_failed_dial(&closed));
+        let opened = opened.inspect_err(|error| self.log_other_cluster(error)).map_err(Arc::new);
         *self.connection.lock() = opened.clone().ok();
         *self.failed.lock() = opened.is_err().then(Instant::now);
-        *self.dialled.lock() = Some((Instant::now(), opened.clone().map(drop)));
+        let result = opened.as_ref().map(drop).map_err(|error| describe(error));
+        *self.dialled.lock() = Some((Instant::now(), result));
         *self.dialling.lock() = None;
         opened
     }
 
-    /// Describes why a dial failed. Unlike an outage, another cluster may need somebody to act, so
-    /// it is logged when it appears.
-    fn describe_failed_dial(&self, error: &ConnectionError) -> String {
-        let ConnectionError::Handshake(HandshakeError::Refused(Refused::WrongCluster { .. })) =
-            error
-        else {
-            return error.to_string();
-        };
-        let why = format!(
-            "{error}; a client never switches clusters, so if its cluster was replaced, connect \
-             again with a new client"
-        );
-        if self.dialled.lock().as_ref().and_then(|(_, last)| last.as_ref().err()) != Some(&why) {
+    /// Unlike an outage, another cluster may need somebody to act, so it is logged when it appears.
+    fn log_other_cluster(&self, error: &ConnectionError) {
+        let last = self.dialled.lock().clone().and_then(|(_, result)| result.err());
+        if is_other_cluster(error) && last != Some(describe(error)) {
             tracing::warn!(address = %self.address, %error, "skipping a node of another cluster");
         }
-        why
     }
 
     fn mark_failed(&self, why: &str) {
@@ -687,6 +679,24 @@ impl Endpoint {
         let pooled = self.connection.lock();
         pooled.as_ref().filter(|pooled| pooled.is_open() && !pooled.is_outdated()).cloned()
     }
+}
+
+/// Describes why a dial of a connected client has failed.
+fn describe(error: &ConnectionError) -> String {
+    if !is_other_cluster(error) {
+        return error.to_string();
+    }
+    format!(
+        "{error}; a client never switches clusters, so if its cluster was replaced, connect again \
+         with a new client"
+    )
+}
+
+fn is_other_cluster(error: &ConnectionError) -> bool {
+    matches!(
+        error,
+        ConnectionError::Handshake(HandshakeError::Refused(Refused::WrongCluster { .. }))
+    )
 }
 
 /// Asks a node for its layout until it answers, no member has its address, or the client is gone.

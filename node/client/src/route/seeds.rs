@@ -10,7 +10,7 @@ use futures::{
 use tokio::time::timeout;
 
 use super::{Routes, is_member_address};
-use crate::{error::Error, service::Directory};
+use crate::{error::ConnectError, service::Directory};
 
 /// How long `connect` waits for the other seeds once one has responded.
 const SEED_GRACE: Duration = Duration::from_millis(300);
@@ -20,7 +20,10 @@ impl Routes {
     ///
     /// A slow seed that this cluster does not list may belong to another, so its dial is awaited.
     /// The other slow dials go on in the background, and can still fail [`Routes::check_seeds`].
-    pub(crate) async fn connect(self: &Arc<Self>, fetch_timeout: Duration) -> Result<(), Error> {
+    pub(crate) async fn connect(
+        self: &Arc<Self>,
+        fetch_timeout: Duration,
+    ) -> Result<(), ConnectError> {
         let addresses = self.seed_addresses();
         let mut dials = Vec::new();
         for address in addresses.iter().cloned() {
@@ -29,10 +32,10 @@ impl Routes {
             dials.push(task.map(|ended| ended.expect("a dial does not panic")).shared());
         }
         let Some(first) = dials.first() else {
-            return Err(Error::Unreachable("no address is known".into()));
+            return Err(ConnectError::NoLayout("no address is known".into()));
         };
         if select_ok(dials.clone()).await.is_err() {
-            first.clone().await.map_err(Error::Unreachable)?;
+            first.clone().await?;
         }
 
         if timeout(SEED_GRACE, join_all(dials.clone())).await.is_err() {
@@ -43,7 +46,7 @@ impl Routes {
         }
         self.check_seeds()?;
 
-        let directory = self.refresh(fetch_timeout).await.map_err(Error::Unreachable)?;
+        let directory = self.refresh(fetch_timeout).await.map_err(ConnectError::NoLayout)?;
         // The name of a dead member may never resolve, so a majority has to suffice.
         let listed = listed_addresses(&directory);
         self.connecting.await_names(&listed, listed.len() / 2 + 1).await;
@@ -69,13 +72,13 @@ impl Routes {
 
     /// Fails if the dials of [`Routes::connect`] have reached two clusters. The order of the seeds
     /// would otherwise decide which cluster gets the client's writes.
-    pub(crate) fn check_seeds(&self) -> Result<(), Error> {
+    pub(crate) fn check_seeds(&self) -> Result<(), ConnectError> {
         self.two_clusters.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Dials every address behind the seeds, however slow. Returns for each whether it is accounted
     /// for: it responds, or the cluster lists it.
-    pub(crate) async fn account_for_seeds(&self) -> Result<BTreeMap<String, bool>, Error> {
+    pub(crate) async fn account_for_seeds(&self) -> Result<BTreeMap<String, bool>, ConnectError> {
         let directory = self.directory().expect("the client has connected");
         let listed = listed_addresses(&directory);
         let accounts = join_all(self.seeds.iter().map(|seed| self.account_for(seed, &listed)));
@@ -113,16 +116,13 @@ impl Routes {
         others.any(|other| own.contains(&other))
     }
 
-    async fn dial_seed(&self, address: &str) -> Result<(), String> {
+    async fn dial_seed(&self, address: &str) -> Result<(), ConnectError> {
         let dial = self.endpoint(address).dial(self.connecting.clone(), None);
-        let cluster = dial.await.map_err(|why| format!("{address}: {why}"))?.cluster();
+        let cluster = dial.await.map_err(|why| ConnectError::Dial(address.into(), why))?.cluster();
         let (first, first_address) = self.first_reached.get_or_init(|| (cluster, address.into()));
         if cluster != *first {
             self.two_clusters.get_or_init(|| {
-                Error::Invalid(format!(
-                    "the addresses lead to two clusters: {first} at {first_address}, and {cluster} \
-                     at {address}"
-                ))
+                ConnectError::TwoClusters(*first, first_address.clone(), cluster, address.into())
             });
         }
         Ok(())

@@ -351,24 +351,31 @@ fn rejection(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }
 
+/// The error of a dial that has reached a node whose certificate has expired.
+#[derive(Debug, thiserror::Error)]
+#[error("the node's certificate expired at {}", format_rfc3339_seconds(*.0))]
+pub(crate) struct PeerExpired(SystemTime);
+
 /// Rewrites the errors of a dial that have Unix timestamps, or hide their cause.
 fn explain(error: io::Error) -> io::Error {
-    let (why, time): (_, &UnixTime) = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+    let time = |at: &UnixTime| UNIX_EPOCH + Duration::from_secs(at.as_secs());
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
             not_after,
             ..
-        })) => ("expired at", not_after),
+        })) => io::Error::new(error.kind(), PeerExpired(time(not_after))),
         Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
             not_before,
             ..
-        })) => ("is not valid before", not_before),
-        Some(rustls::Error::AlertReceived(AlertDescription::ProtocolVersion)) => {
-            return rejection("the node does not use TLS");
+        })) => {
+            let time = format_rfc3339_seconds(time(not_before));
+            rejection(format!("the node's certificate is not valid before {time}"))
         }
-        Some(_) | None => return error,
-    };
-    let time = format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
-    rejection(format!("the node's certificate {why} {time}"))
+        Some(rustls::Error::AlertReceived(AlertDescription::ProtocolVersion)) => {
+            rejection("the node does not use TLS")
+        }
+        Some(_) | None => error,
+    }
 }
 
 /// Secures an accepted connection, if this side has certificates.
