@@ -23,7 +23,9 @@ use cartwheel_simulator::REPLICATION_PATHS;
 use uuid::Uuid;
 
 use super::{
-    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, explain,
+    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary,
+    draw::drawn_nemeses,
+    explain,
     judge::monitors::{Exercised, parse_monitor},
     kill_all, play, play_batch,
 };
@@ -65,6 +67,9 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "MONITOR", value_delimiter = ',', value_parser = parse_monitor)]
     #[arg(conflicts_with = "mutants")]
     pub require: Vec<Guarantee>,
+    /// Print all statistics of the seeds
+    #[arg(short, long, conflicts_with_all = ["seed", "replay", "mutants"])]
+    pub verbose: bool,
     /// Run one seed; if it fails, shrink and explain the failure
     #[arg(long, conflicts_with = "replay", help_heading = "Reproducing failures")]
     #[arg(conflicts_with_all = BATCH_ONLY)]
@@ -186,7 +191,14 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     });
     progress.finish();
 
-    say(&table(&summary, jobs));
+    say(&table(&summary));
+    if args.verbose {
+        say(&statistics(&summary, jobs));
+    }
+    let played = batch.seeds.start..summary.left.as_ref().map_or(batch.seeds.end, |it| it.start);
+    if !played.is_empty() {
+        say(&format!("  repeat   {}", args.batch_command(&played)));
+    }
     let left = summary.left.as_ref().filter(|_| args.seeds.is_some());
     left.inspect(|left| say(&args.continuation(left)));
     let uncovered = if args.must_cover { summary.uncovered() } else { Vec::new() };
@@ -335,15 +347,20 @@ impl SimulateArgs {
         let (shard, shards) = self.shard;
         let count = (left.end - left.start - shard).div_ceil(shards);
         let why = if self.stop.is_requested() { "an interrupt" } else { "--time-limit" };
+        let command = self.batch_command(left);
+        format!("unknown: {why} left out {count} of the seeds; to continue: {command}")
+    }
+
+    /// Returns the command that runs this shard of `seeds`.
+    fn batch_command(&self, seeds: &Range<u64>) -> String {
+        let (shard, shards) = self.shard;
         let time_limit = cartwheel_args::format_duration(self.time_limit);
-        let mut flags = format!("--seeds {left:?} --time-limit {time_limit}{}", self.with_checks());
+        let mut flags =
+            format!("--seeds {seeds:?} --time-limit {time_limit}{}", self.with_checks());
         if shards > 1 {
             flags += &format!(" --shard {}/{shards}", shard + 1);
         }
-        format!(
-            "unknown: {why} left out {count} of the seeds; to continue: {} {flags}",
-            self.command()
-        )
+        format!("{} {flags}", self.command())
     }
 }
 
@@ -376,30 +393,48 @@ pub(super) fn save_as(dir: &Path, name: &str, scenario: &Scenario) -> anyhow::Re
     Ok(path)
 }
 
-/// Formats the summary of a batch.
-fn table(summary: &Summary, jobs: usize) -> String {
-    let Summary { clusters, lasted, took, counts, faults, shares, failures, .. } = summary;
-    let hours = lasted.as_secs_f64() / 3_600.0;
+/// Formats the verdict on a batch, and its faults.
+fn table(summary: &Summary) -> String {
+    let Summary { clusters, took, counts, faults, failures, .. } = summary;
     let took = took.as_secs_f64();
-    let speed = summary.speed(jobs);
+    let rate = *clusters as f64 / took;
+    let mut lines = vec![format!("  clusters {clusters} in {took:.0} s, {rate:.1} per second")];
 
-    let faults: Vec<String> =
-        faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
-    let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
+    let kinds = summary.kinds().into_iter().map(|(kind, (count, first))| {
+        format!(", {count} × {} (the first at seed {first})", kind.name())
+    });
+    lines.push(format!("  failures {}{}", failures.len(), kinds.collect::<String>()));
+    if failures.is_empty() {
+        lines.push(match counts.promises.judged {
+            0 => "  promise  no acknowledged write was lost: not exercised".to_owned(),
+            count => format!("  promise  no acknowledged write was lost: {count} checked"),
+        });
+    }
+
+    let injected: Vec<_> = faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
+    let injected = if injected.is_empty() { "none".to_owned() } else { injected.join(", ") };
+    lines.push(format!("  faults   {injected}"));
+    let absent = drawn_nemeses().map(|nemesis| nemesis.name);
+    let absent: Vec<_> = absent.filter(|name| faults.get(name).is_none_or(|it| *it == 0)).collect();
+    if !absent.is_empty() {
+        lines.push(format!("           no {}", cartwheel_args::listed(&absent, "or")));
+    }
+    lines.join("\n")
+}
+
+/// Formats what `--verbose` adds.
+fn statistics(summary: &Summary, jobs: usize) -> String {
+    let Summary { lasted, counts, shares, .. } = summary;
+    let hours = lasted.as_secs_f64() / 3_600.0;
+    let speed = summary.speed(jobs);
     let ways = REPLICATION_PATHS
         .iter()
         .zip(counts.by_path)
         .map(|((_, way), count)| format!("{count} {way}"));
     let ways = ways.collect::<Vec<_>>().join(", ");
-    let kinds = summary.kinds().into_iter().map(|(kind, (count, first))| {
-        format!(", {count} × {} (the first at seed {first})", kind.name())
-    });
-    let kinds: String = kinds.collect();
 
     [
-        format!("  clusters {clusters} in {took:.0} s, {:.1} per second", *clusters as f64 / took),
         format!("  time     {hours:.2} h simulated, {speed:.1} × real time per thread"),
-        format!("  faults   {faults}"),
         format!(
             "  messages {} sent, {} lost, {} duplicated, {} delayed, {} buffered in partitions",
             counts.sent, counts.lost, counts.duplicated, counts.late, counts.held
@@ -411,7 +446,6 @@ fn table(summary: &Summary, jobs: usize) -> String {
         ),
         format!("  copies   {ways}"),
         format!("  judged   {}", shares.lines().collect::<Vec<_>>().join("\n           ")),
-        format!("  failures {}{kinds}", failures.len()),
     ]
     .join("\n")
 }

@@ -23,6 +23,8 @@ pub(crate) struct Ticks {
     checked: Vec<Property>,
     /// Those that a run has exercised. A run that loses a write earns no tick for [`DURABILITY`].
     earned: PropertySet,
+    /// Those that an example would violate without its overrides.
+    expected: Vec<Property>,
     /// The scenarios in which each kind of excused loss occurred.
     losses: BTreeMap<Witness, Vec<String>>,
     /// The scenarios in which each monitor stopped judging, and so earned no tick.
@@ -32,6 +34,7 @@ pub(crate) struct Ticks {
 impl Ticks {
     /// Adds the result of a run.
     pub(crate) fn add(&mut self, scenario: &Scenario, report: &Report) {
+        self.expected.extend(scenario.preset.expects);
         let mut has_loss = false;
         for loss in [Witness::LostWithDisks, Witness::LostToLastWrite] {
             if report.witnesses.count(loss) > 0 {
@@ -67,26 +70,28 @@ impl Ticks {
         !self.stopped.is_empty()
     }
 
-    /// Writes the ticks, and counts the other properties. `verbose` lists all with their meanings.
+    /// Writes the ticks of the promise and of the required and expected properties, and counts the
+    /// others. `verbose` lists all with their meanings.
     pub(crate) fn write_properties(&self, verbose: bool, out: &mut dyn Write) -> io::Result<()> {
-        let (earned, others): (Vec<Property>, Vec<Property>) =
-            self.checked.iter().partition(|property| self.earned.contains(**property));
-        writeln!(out, "\nProperties exercised:")?;
-        if earned.is_empty() {
-            writeln!(out, "  none")?;
-        } else if verbose {
-            earned.iter().try_for_each(|one| writeln!(out, "  ✓ {one}: {}", one.meaning()))?;
-        } else {
-            writeln!(out, "{}", wrap(earned.iter().map(|one| format!(" ✓ {one}")), " "))?;
+        let is_earned = |property: &&Property| self.earned.contains(**property);
+        let (named, others): (Vec<Property>, Vec<Property>) =
+            self.checked.iter().partition(|one| {
+                verbose || one.is_opt_in() || **one == DURABILITY || self.expected.contains(one)
+            });
+        let (earned, idle): (Vec<Property>, Vec<Property>) = named.iter().partition(is_earned);
+        writeln!(out)?;
+        for (mark, properties, remark) in [('✓', earned, ""), ('–', idle, " (not exercised)")] {
+            for one in properties {
+                let meaning = if verbose { format!(": {}", one.meaning()) } else { String::new() };
+                writeln!(out, "  {mark} {one}{remark}{meaning}")?;
+            }
         }
         if others.is_empty() {
-            Ok(())
-        } else if verbose {
-            writeln!(out, "Not exercised:")?;
-            others.iter().try_for_each(|one| writeln!(out, "  – {one}: {}", one.meaning()))
-        } else {
-            writeln!(out, "Not exercised: {} more, which --verbose lists", others.len())
+            return Ok(());
         }
+        let held = others.iter().filter(is_earned).count();
+        let idle = others.len() - held;
+        writeln!(out, "  other properties: {held} held, {idle} not exercised (see --verbose)")
     }
 
     /// Writes the monitors that stopped judging, the excused losses, and how to get a trace of one.
