@@ -30,12 +30,12 @@ fn loss_is_a_measurement_that_its_command_repeats() {
     assert_eq!(code, Some(0), "{said}");
     let run = &results["settings"][1]["runs"][0];
     assert!(run["measurements"]["lost-count"].as_u64() > Some(0), "{said}");
-    let (_, below_verdict) = said.split_once("\nVALID: ").expect(&said);
+    let (above_verdict, below_verdict) = said.split_once("\nVALID: ").expect(&said);
     let loss =
-        r#"(3,2,1), 1 of 1 run (first: seed 1): violated "no acknowledged addition was lost""#;
-    assert!(below_verdict.contains(loss), "{said}");
+        r#"(3,2,1), 1 of 1 run (first: seed 1): gave up "no acknowledged addition was lost""#;
+    assert!(above_verdict.contains(loss) && !said.contains("violated"), "{said}");
     assert!(said.contains("Faults: kill, partition and wipe, with up to 1 lost disk."), "{said}");
-    assert!(!below_verdict.contains("(3,2,2)"), "{said}");
+    assert!(!said.contains("(3,2,2), 1 of") && !below_verdict.contains("(3,"), "{said}");
     let page = fs::read_to_string(dir.path().join("store/latest/report.html")).expect("a page");
     assert_eq!(page.matches("<svg").count(), 3);
     let check = |path| cartwheel(&["check", dir.path().join(path).to_str().expect("UTF-8")]);

@@ -107,6 +107,10 @@ impl Report {
         let table = Table::new(&self.rows);
         say(&format!("\n{}; ranges are over the seeds\n\n{}\n", self.subject, table.text()));
         say(&format!("{}\n", self.faults().join("\n")));
+        let trade_offs: Vec<_> = self.trade_offs().collect();
+        if !trade_offs.is_empty() {
+            say(&format!("Trade-offs:\n  {}\n", trade_offs.join("\n  ")));
+        }
         say("Each row's worst run, in order. `campaign` counts any loss or outage as INVALID:");
         for row in &self.rows {
             say(&format!("  {}", row.worst().map_or("(none)", |run| &run.command)));
@@ -148,6 +152,10 @@ impl Report {
     fn problems(&self) -> impl Iterator<Item = String> {
         self.rows.iter().flat_map(Row::problems)
     }
+
+    fn trade_offs(&self) -> impl Iterator<Item = String> {
+        self.rows.iter().flat_map(Row::trade_offs)
+    }
 }
 
 impl Row {
@@ -164,24 +172,36 @@ impl Row {
         })
     }
 
-    /// Describes each property that any run violated, and the first inconclusive run.
+    /// Describes each promise that any run violated, and the first inconclusive run.
     fn problems(&self) -> Vec<String> {
-        let mut seeds: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        let mut first_error = None;
-        for run in &self.runs {
-            let mut note = |what| seeds.entry(what).or_default().push(run.seed);
-            run.violated.iter().for_each(|claim| note(format!("violated \"{claim}\"")));
-            for claim in &run.waived {
+        let first_error = self.runs.iter().find_map(|run| run.error.as_ref());
+        self.tally(|run| {
+            let violated = run.violated.iter().map(|claim| format!("violated \"{claim}\""));
+            let error = run.error.as_ref().and(first_error);
+            violated.chain(error.map(|why| format!("inconclusive; in the first, {why}"))).collect()
+        })
+    }
+
+    /// Describes each property that any run gave up, and that the configuration does not promise.
+    fn trade_offs(&self) -> Vec<String> {
+        self.tally(|run| {
+            let describe = |claim| {
                 let promise = if run.waived_for_disks.contains(claim) {
                     "promises only if fewer than W disks are lost"
                 } else {
                     "does not promise"
                 };
-                note(format!("violated \"{claim}\", which it {promise}"));
-            }
-            if let Some(error) = &run.error {
-                note(format!("inconclusive; in the first, {}", first_error.get_or_insert(error)));
-            }
+                format!("gave up \"{claim}\", which it {promise}")
+            };
+            run.waived.iter().map(describe).collect()
+        })
+    }
+
+    /// Returns a line for each remark on any run, with the number of such runs.
+    fn tally(&self, remarks: impl Fn(&Run) -> Vec<String>) -> Vec<String> {
+        let mut seeds: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        for run in &self.runs {
+            remarks(run).into_iter().for_each(|what| seeds.entry(what).or_default().push(run.seed));
         }
 
         let runs = counted(self.runs.len() as u64, "run");
@@ -228,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_violated_property_is_listed_with_its_runs() {
+    fn every_trade_off_is_listed_with_its_runs() {
         let run = |seed, waived: &[&str]| Run {
             seed,
             waived: waived.iter().map(ToString::to_string).collect(),
@@ -237,10 +257,12 @@ mod tests {
         };
         let runs = vec![run(1, &["a"]), run(2, &["a", "b"]), run(3, &[])];
         let expected = [
-            "w, 2 of 3 runs (first: seed 1): violated \"a\", which it promises only if fewer than \
+            "w, 2 of 3 runs (first: seed 1): gave up \"a\", which it promises only if fewer than \
              W disks are lost",
-            "w, 1 of 3 runs (first: seed 2): violated \"b\", which it does not promise",
+            "w, 1 of 3 runs (first: seed 2): gave up \"b\", which it does not promise",
         ];
-        assert_eq!(Row { name: "w".to_owned(), runs }.problems(), expected);
+        let row = Row { name: "w".to_owned(), runs };
+        assert_eq!(row.trade_offs(), expected);
+        assert_eq!(row.problems(), [""; 0]);
     }
 }

@@ -14,7 +14,8 @@ use crate::{
 };
 
 pub(super) fn render(report: &Report, table: &Table) -> String {
-    let problems = report.problems().map(|problem| format!("<li>{}</li>", escape(&problem)));
+    let remarks = report.problems().chain(report.trade_offs());
+    let problems = remarks.map(|problem| format!("<li>{}</li>", escape(&problem)));
     let meaning = |column: &&Column| {
         format!("<tr><th>{}</th><td>{}</td></tr>", column.heading.join(" "), column.meaning)
     };

@@ -11,6 +11,7 @@ mod tests;
 
 use std::{
     collections::BTreeMap,
+    fs,
     num::NonZero,
     ops::Range,
     path::{Path, PathBuf},
@@ -205,7 +206,9 @@ impl Configuration {
         if output.status.code() == Some(BAD_ARGUMENTS.into()) {
             bail!(BadArguments(format!("{}: {message}", self.name)));
         }
-        let own_dir = format!("{store}/{LATEST}");
+        // The report links to the directory itself, because a copy may lack symbolic links.
+        let target = fs::read_link(dir.join(store).join(LATEST)).unwrap_or_else(|_| LATEST.into());
+        let own_dir = format!("{store}/{}", target.display());
         let verdict = child::verdict_of(&output);
         let run = match self.read(seed, verdict, &dir.join(&own_dir)) {
             Ok(read) => {
