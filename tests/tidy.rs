@@ -84,6 +84,7 @@ const TEST_ARROWS: &[(&str, &str)] = &[
     ("node", "client"),
     ("protocol", "environment"),
     ("protocol", "simulator"),
+    ("report", "environment"),
     ("report", "scenarios"),
 ];
 

@@ -31,7 +31,7 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--time-limit", "12s", "--nodes", "5", "--seed", "11", "--fault-every", "1s"];
     let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS, &["--verbose"]].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert_eq!(results["seed"], 11);
     let acknowledged = results["acknowledged-count"].as_u64().expect("a count");
@@ -122,7 +122,7 @@ fn atomic_registers_are_linearizable_under_faults() {
         ["--workload", "cas-register", "--nodes", "3", "--time-limit", "16s", "--seed", "11"];
     let faults = ["--nemesis", "kill,partition", "--fault-every", "2s", "--timeout", "5s"];
     let (code, results, said) =
-        campaign(store.path(), &[&arguments[..], &faults, &RELAXED_TIMEOUTS].concat());
+        campaign(store.path(), &[&arguments[..], &faults, &RELAXED_TIMEOUTS, &["-v"]].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert!(results["condition-failed-count"].as_u64() > Some(0), "{results}");
     assert!(said.contains("over HTTP"), "{said}");

@@ -33,7 +33,12 @@ fn schedule_fails(flags: &str) {
     let flags = format!("{flags} {CONTROL}");
     let report = judge(&flags, 1, &format!("✗ \"{NAME}\" failed"));
     assert!(report.contains(">monitor in cart-"), "the timeline lacks the violation");
-    for detail in ["The request is client", "The item is client", "between the two overlapped"] {
+    for detail in [
+        "which an earlier one returned: client ",
+        " read it at ",
+        " missed it at ",
+        "Faults meanwhile: ",
+    ] {
         assert!(report.contains(detail), "the story lacks `{detail}`");
     }
 }

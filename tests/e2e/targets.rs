@@ -142,7 +142,7 @@ fn campaign_with(dir: &Path, target: &str, flags: &str) -> Option<(i32, String)>
     let file = dir.join("toy.toml").display().to_string();
     fs::write(&file, target).expect("a file");
     let store = dir.join("store").display().to_string();
-    let flags = format!("campaign --seed 1 --rate 100 --concurrency 3 --carts 3 {flags}");
+    let flags = format!("campaign --seed 1 --rate 100 --concurrency 3 --carts 3 -v {flags}");
     let mut arguments: Vec<_> = flags.split(' ').collect();
     arguments.extend(["--target", &file, "--store", &store]);
     let (code, said) = cartwheel(&arguments);

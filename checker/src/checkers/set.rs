@@ -32,7 +32,7 @@ pub struct Results {
     /// The counts; none if the history has no read or is not understood.
     #[serde(flatten)]
     pub counts: Option<Counts>,
-    /// The index of the completion of the final read.
+    /// The index of the completion of the final read, which is the witness of every anomaly.
     #[serde(skip)]
     pub final_read: Option<u64>,
 }

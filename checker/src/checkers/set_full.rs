@@ -64,9 +64,10 @@ pub struct Results {
     pub stale_count: usize,
     /// Stable elements that a read missed at least 1 ms after they were acknowledged or first read.
     pub stale: Vec<Value>,
-    /// For each element of `stale`, the index of the invocation of the last read that missed it.
+    /// For each lost or stale element, the operations that prove that together with its additions,
+    /// each by the index of one of its events.
     #[serde(skip)]
-    pub stale_reads: Vec<Option<u64>>,
+    pub witnesses: BTreeMap<Value, Vec<u64>>,
     /// The eight stale elements with the highest latency.
     pub worst_stale: Vec<Stale>,
     /// Always 0, as in Jepsen, whose duplicate detection never matches.
@@ -138,6 +139,14 @@ struct Record {
     /// The number of the read since which the element has been continuously missing.
     absent_since: Option<u32>,
     returned_in: u32,
+}
+
+impl Record {
+    /// Returns the indexes of the events that decide the element's outcome.
+    fn witnesses(&self) -> Vec<u64> {
+        let places = [self.known, self.last_present, self.last_absent];
+        places.into_iter().flatten().map(|place| place.index).collect()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -258,6 +267,7 @@ struct Outcomes {
     never_read: Vec<Value>,
     /// The stale elements, each with its latency and its record.
     stale: Vec<(Value, i64, Record)>,
+    witnesses: BTreeMap<Value, Vec<u64>>,
     stable_latencies: Vec<i64>,
     lost_latencies: Vec<i64>,
     /// Whether a read missed a known element, and one of the two events has no time.
@@ -281,10 +291,12 @@ impl Outcomes {
                     known.index < missed.index && known.time.min(missed.time) < 0
                 });
                 if latency > 0 {
+                    self.witnesses.insert(element.clone(), record.witnesses());
                     self.stale.push((element, latency, *record));
                 }
             }
             Some(known) if present < absent && Some(known.index) < absent => {
+                self.witnesses.insert(element.clone(), record.witnesses());
                 self.lost.push(element);
                 self.lost_latencies.push(since_known(record.last_present, known));
             }
@@ -346,7 +358,7 @@ impl Outcomes {
             never_read_count: self.never_read.len(),
             never_read: self.never_read,
             stale_count: self.stale.len(),
-            stale_reads: self.stale.iter().map(|(.., it)| Some(it.last_absent?.index)).collect(),
+            witnesses: self.witnesses,
             stale: self.stale.into_iter().map(|(element, ..)| element).collect(),
             worst_stale,
             duplicated_count: 0,

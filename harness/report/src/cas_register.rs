@@ -126,9 +126,7 @@ fn explain(violation: &Violation, faults: &Faults) -> Story {
     operations.sort_by_key(|operation| operation.invoked);
     let to_ns = operation.completed.unwrap_or(operation.invoked).time_ns;
     let faults: Vec<_> = faults.between(operations[0].invoked.time_ns, to_ns).collect();
-    if !faults.is_empty() {
-        text += &format!(" The operations that show this overlap {}.", story::named(&faults));
-    }
+    text += &story::meanwhile(&faults);
 
     let bars: Vec<_> = operations.iter().map(|other| bar(other, other == &operation)).collect();
     let step = |(operation, bar): (&&Operation, &lanes::Bar)| Step {

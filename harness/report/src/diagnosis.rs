@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use cartwheel_campaign::{executor::AdditionTraces, words::listed};
+use cartwheel_campaign::executor::AdditionTraces;
 use cartwheel_checker::{
     EventType,
     cart::{self, Anomaly, Class, Diverged},
@@ -16,7 +16,7 @@ use super::{
     history::{History, Operation},
     pattern::{Pattern, Survey},
     story::{DIVERGED, FAILED_WRITE, MAX_PER_CLASS, Sources, class_name},
-    timeline::{Anchor, Finding, Proof},
+    timeline::{Anchor, Finding},
 };
 
 /// The operations among which a class of anomalies is compared with the rest.
@@ -61,60 +61,38 @@ pub(crate) fn of_carts(
         is_refused || carts.contains(operation.cart())
     });
 
-    let sources = Sources { operations: &operations, faults: &history.faults, pattern: &pattern };
+    let sources = Sources { operations: &operations, faults: &history.faults };
     let trace = |add_id| traces.get(add_id).map_or(&[][..], Vec::as_slice);
     let mut stories: Vec<_> =
         examples.iter().map(|anomaly| sources.anomaly(anomaly, trace(&anomaly.add_id))).collect();
-    stories.extend(diverged.into_iter().map(|cart| sources.divergence(cart)));
+    stories.extend(diverged.into_iter().map(|cart| {
+        let add_id = cart.differing.keys().min_by_key(|id| !pattern.typical.contains(*id));
+        sources.divergence(cart, add_id)
+    }));
     stories.extend(refused.iter().filter_map(|write| sources.refusal(write)));
     Diagnosis { pattern: pattern.text, stories, times_ns, findings }
 }
 
 /// Lists every anomaly, under the name that its story has.
 fn findings(check: &cart::Results, refused: &[Refused]) -> Vec<Finding> {
-    let stale = if check.fresh_reads { &check.stale[..] } else { &[] };
-    let classes = [
-        (Class::Lost, &check.lost[..]),
-        (Class::Resurrected, &check.resurrected),
-        (Class::Phantom, &check.phantom),
-        (Class::Duplicated, &check.duplicated),
-        (Class::Denied, &check.denied),
-        (Class::StaleStrict, &check.stale_strict),
-        (Class::Unseen, &check.unseen),
-        (Class::Misreported, &check.misreported),
-        (Class::Stale, stale),
-    ];
+    let is_listed = |anomaly: &&Anomaly| {
+        (anomaly.class != Class::Stale || check.fresh_reads)
+            && !repeats_a_loss(check, anomaly.class, &anomaly.add_id)
+    };
+    let mut anomalies: Vec<_> = check.described.iter().filter(is_listed).collect();
+    anomalies.sort_by_key(|anomaly| (anomaly.class, &anomaly.add_id));
 
     let mut findings = Vec::new();
-    for (class, add_ids) in classes {
-        for add_id in add_ids.iter().filter(|add_id| !repeats_a_loss(check, class, add_id)) {
-            let mut details = check.anomalies.iter();
-            let read = details.find(|it| it.class == class && it.add_id == *add_id);
-            let proof = match class {
-                Class::Lost => Proof::Missing,
-                Class::Resurrected => Proof::Back,
-                Class::Phantom | Class::Denied => Proof::Returned,
-                Class::Duplicated
-                | Class::StaleStrict
-                | Class::Unseen
-                | Class::Misreported
-                | Class::Stale => {
-                    read.and_then(|it| it.read_index).map_or(Proof::Unknown, Proof::Read)
-                }
-            };
-            let anchor = Anchor::Item(add_id.clone());
-            findings.push(Finding { proof, ..Finding::new(class_name(class), anchor) });
-        }
+    for Anomaly { class, add_id, witnesses, .. } in anomalies {
+        let finding = Finding::new(class_name(*class), Anchor::Item(add_id.clone()));
+        findings.push(Finding { witnesses: witnesses.clone(), ..finding });
     }
-
-    for Diverged { cart, differing, .. } in &check.diverged {
-        if differing.is_empty() {
-            findings.push(Finding::new(DIVERGED, Anchor::Key(cart.clone())));
+    for Diverged { cart, differing, witnesses, .. } in &check.diverged {
+        let whole = differing.is_empty().then(|| Anchor::Key(cart.clone()));
+        for anchor in differing.keys().cloned().map(Anchor::Item).chain(whole) {
+            findings
+                .push(Finding { witnesses: witnesses.clone(), ..Finding::new(DIVERGED, anchor) });
         }
-        findings.extend(differing.iter().map(|(add_id, holders)| Finding {
-            remark: format!("it is only on {}", listed(holders, "and")),
-            ..Finding::new(DIVERGED, Anchor::Item(add_id.clone()))
-        }));
     }
     findings.extend(failed_writes(refused));
     findings
@@ -122,7 +100,10 @@ fn findings(check: &cart::Results, refused: &[Refused]) -> Vec<Finding> {
 
 /// Returns the writes that were wrongly `refused` as findings.
 pub(crate) fn failed_writes(refused: &[Refused]) -> impl Iterator<Item = Finding> {
-    refused.iter().map(|write| Finding::new(FAILED_WRITE, Anchor::Completion(write.index)))
+    refused.iter().map(|write| Finding {
+        witnesses: vec![write.index],
+        ..Finding::new(FAILED_WRITE, Anchor::Completion(write.index))
+    })
 }
 
 /// Strict final reads miss every lost addition, so those are not reported again as stale reads.

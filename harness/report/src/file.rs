@@ -2,6 +2,7 @@
 
 use std::{
     cell::RefCell,
+    collections::HashMap,
     path::{Path, PathBuf},
 };
 
@@ -20,7 +21,7 @@ use super::{
     page, property,
     story::class_name,
     summary::{Summary, availability, list},
-    timeline::{Anchor, Finding, Model, Proof},
+    timeline::{Anchor, Finding, Model, element_name},
 };
 
 /// Selects a checker.
@@ -74,6 +75,12 @@ impl Checker {
         ("set-full", Self::SetFull(set_full::Options { linearizable: false })),
         ("set-full-linearizable", Self::SetFull(set_full::Options { linearizable: true })),
     ];
+
+    fn name(&self) -> &'static str {
+        // Only a register with another initial value is not among them.
+        let known = Self::ALL.into_iter().find(|(_, checker)| checker == self);
+        known.map_or("cas-register", |(name, _)| name)
+    }
 }
 
 /// Checks a history file, by default with the checker of its campaign's workload. If the file
@@ -107,7 +114,9 @@ fn run_checker(
     let is_cas = record.setup.workload.is_some_and(Workload::is_cas);
     let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
     let is_guess = checker.is_none() && record.setup.workload.is_none();
-    match checker.unwrap_or(default) {
+    let checker = checker.unwrap_or(default);
+    let name = checker.name();
+    let mut checked = match checker {
         Checker::Cart => {
             let judged =
                 brief::judge(cart::check_file(file(path)), record, |_, what| on_violation(what));
@@ -117,10 +126,10 @@ fn run_checker(
                 if is_guess {
                     let how = "cart is the default; for other histories, pass --checker \
                                cas-register, set or set-full";
-                    checked.summary.reasons.push(("checker", how.to_owned()));
+                    checked.summary.reasons.push(("remedy", how.to_owned()));
                 }
             }
-            Ok(checked)
+            checked
         }
         Checker::CasRegister { initial } => {
             let check = cas_register::check_file(file(path), &initial);
@@ -133,12 +142,14 @@ fn run_checker(
             let judged = brief::judge(check, record, |_, what| on_violation(what));
             let mut checked = explain(path, &judged)?;
             checked.summary.reasons.extend(convention.map(|it| ("convention", describe(&it))));
-            Ok(checked)
+            checked
         }
-        Checker::Writable => check_availability(path, &record),
-        Checker::Set => check_set(path, None),
-        Checker::SetFull(options) => check_set(path, Some(options)),
-    }
+        Checker::Writable => check_availability(path, &record)?,
+        Checker::Set => check_set(path, None)?,
+        Checker::SetFull(options) => check_set(path, Some(options))?,
+    };
+    checked.summary.facts.insert(0, ("checker", name.to_owned()));
+    Ok(checked)
 }
 
 fn explain<C: Explained>(path: &Path, judged: &Judged<C>) -> serde_json::Result<Checked> {
@@ -206,15 +217,20 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         events.map_while(move |event| event.map_err(note).ok())
     };
 
-    let (mut verdict, mut results, misses) = match full {
+    let mut witnesses = HashMap::new();
+    let mut final_read = None;
+    let (mut verdict, mut results) = match full {
         Some(options) => {
             let results = set_full::check(events, options);
-            (results.valid, serde_json::to_value(&results)?, results.stale_reads)
+            let named = results.witnesses.iter();
+            witnesses
+                .extend(named.map(|(element, events)| (element_name(element), events.clone())));
+            (results.valid, serde_json::to_value(&results)?)
         }
         None => {
             let results = set::check(events());
-            let lost = results.counts.as_ref().map_or(0, |counts| counts.lost_count);
-            (results.valid, serde_json::to_value(&results)?, vec![results.final_read; lost])
+            final_read = results.final_read;
+            (results.valid, serde_json::to_value(&results)?)
         }
     };
     let duplicated = duplicates::check(events()).duplicated_count;
@@ -235,7 +251,12 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         results["error"] = error.to_string().into();
     }
 
-    let mut summary = Summary::new(verdict, path.display().to_string(), results["error"].as_str());
+    // Jepsen's results give no reason for this.
+    let no_stable_element =
+        "no element is stable: there was no read, or the last one returned no added element";
+    let doubt = results["error"].as_str();
+    let doubt = doubt.or((verdict == Verdict::Unknown).then_some(no_stable_element));
+    let mut summary = Summary::new(verdict, path.display().to_string(), doubt);
     summary.properties = property::of_set(full, verdict, &results);
     if duplicated > 0 {
         let elements = counted(duplicated as u64, "element");
@@ -243,37 +264,34 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         summary.facts.push(("duplicates", text));
     }
     summary.list_results(&results);
-    summary.diagnosis.findings = set_findings(full, &results, &misses);
+    summary.diagnosis.findings = set_findings(full, &results, |element| {
+        witnesses.remove(element).unwrap_or_else(|| Vec::from_iter(final_read))
+    });
     Ok(Checked { summary, results, path: path.to_owned(), model: Model::Set })
 }
 
-/// Lists the anomalies in the results of `set-full` with these options, or else of `set`. `misses`
-/// has the read that missed each stale element of the former, or each lost element of the latter.
+/// Lists the anomalies in the results of `set-full` with these options, or else of `set`.
 fn set_findings(
     full: Option<set_full::Options>,
     results: &serde_json::Value,
-    misses: &[Option<u64>],
+    mut witnesses: impl FnMut(&str) -> Vec<u64>,
 ) -> Vec<Finding> {
-    let of = |key: &str, class, proof| {
-        let finding =
-            move |name| Finding { proof, ..Finding::new(class_name(class), Anchor::Item(name)) };
-        elements(&results[key]).into_iter().map(finding)
-    };
-    let missed = |key, class, remark: &'static str| {
-        of(key, class, Proof::Unknown).zip(misses).map(move |(finding, read)| {
-            let proof = read.map_or(Proof::Unknown, Proof::MissedBy);
-            Finding { proof, remark: remark.to_owned(), ..finding }
-        })
+    let mut classes = vec![("lost", cart::Class::Lost), ("unexpected", cart::Class::Phantom)];
+    if full.is_some_and(|options| options.linearizable) {
+        classes.push(("stale", cart::Class::Stale));
+    }
+    let remark = match full {
+        Some(_) => "",
+        None => "this checker judges only the last successful read, whenever that began",
     };
 
-    let Some(options) = full else {
-        let rule = "this checker judges only the last successful read, whenever that began";
-        let phantoms = of("unexpected", cart::Class::Phantom, Proof::Returned);
-        return missed("lost", cart::Class::Lost, rule).chain(phantoms).collect();
-    };
-    let mut findings: Vec<_> = of("lost", cart::Class::Lost, Proof::Missing).collect();
-    if options.linearizable {
-        findings.extend(missed("stale", cart::Class::Stale, ""));
+    let mut findings = Vec::new();
+    for (key, class) in classes {
+        findings.extend(elements(&results[key]).into_iter().map(|element| Finding {
+            witnesses: witnesses(&element),
+            remark: remark.to_owned(),
+            ..Finding::new(class_name(class), Anchor::Item(element))
+        }));
     }
     findings
 }

@@ -88,6 +88,7 @@ pub fn write(
     let page = dir.join("report.html");
     let mut summary = Summary::of_campaign(&campaign, &statistics, &relative(&page));
     let measurements = Measurements::new(results, &history);
+    summary.is_measured = measurements.is_some();
     summary.facts.extend(measurements.iter().flat_map(Measurements::rows));
     say("");
     summary.print(verbose);

@@ -8,10 +8,9 @@ use cartwheel_campaign::{
 use super::{
     explained::Diagnosis,
     history::History,
-    pattern::Pattern,
     property::{Evidence, Property},
     story::{MAX_PER_CLASS, MONITOR, Sources},
-    timeline::{Anchor, Finding, Proof},
+    timeline::{Anchor, Finding},
 };
 
 pub(crate) fn property(found: &Monitored, is_conclusive: bool) -> Property {
@@ -28,10 +27,10 @@ pub(crate) fn property(found: &Monitored, is_conclusive: bool) -> Property {
 
 /// Adds a monitor's violations to the other anomalies. If there are any, it reads the history.
 pub(crate) fn explain(found: &Monitored, history: &History, diagnosis: &mut Diagnosis) {
-    for MonitorViolation { add_id, index, time_ns, why, .. } in &found.violations {
+    for MonitorViolation { add_id, time_ns, why, witnesses, .. } in &found.violations {
         diagnosis.times_ns.push(*time_ns);
         diagnosis.findings.push(Finding {
-            proof: Proof::Read(*index),
+            witnesses: witnesses.clone(),
             remark: why.clone(),
             ..Finding::new(MONITOR, Anchor::Item(add_id.clone()))
         });
@@ -42,7 +41,6 @@ pub(crate) fn explain(found: &Monitored, history: &History, diagnosis: &mut Diag
         return;
     }
     let operations = history.select(|it| examples.iter().any(|example| example.cart == it.cart()));
-    let pattern = Pattern::default();
-    let sources = Sources { operations: &operations, faults: &history.faults, pattern: &pattern };
+    let sources = Sources { operations: &operations, faults: &history.faults };
     diagnosis.stories.extend(examples.iter().map(|example| sources.violation(example)));
 }

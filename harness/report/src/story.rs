@@ -1,9 +1,10 @@
 //! Stories: anomalies explained with the names of clients, products and nodes instead of ids.
 //!
-//! A story states only what the history and the nodes' key traces recorded. For example, it says
-//! that a kill came between a write and the reads that missed it, and not that it caused the loss.
+//! A story shows the witnesses that the checker has named, the writes of the item, the faults that
+//! were active between the first and the last of these, and the nodes' key traces. It names no
+//! cause.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use cartwheel_campaign::{
     executor::{MonitorViolation, TraceStep},
@@ -20,7 +21,7 @@ use super::{
         Operation,
         faults::{Fault, Faults},
     },
-    pattern::Pattern,
+    summary::list,
     timeline::Anchor,
 };
 
@@ -30,9 +31,9 @@ pub(crate) const FAILED_WRITE: &str = "failed write";
 pub(crate) const MONITOR: &str = "monitor";
 /// The maximum number of stories about one class of anomalies.
 pub(crate) const MAX_PER_CLASS: usize = 3;
-/// The maximum number of faults that a sentence names, and that a timeline shows.
+/// The maximum number of faults that a sentence names, and that are steps.
 const MAX_NAMED: usize = 3;
-const MAX_DRAWN: usize = 8;
+const MAX_DRAWN: usize = 30;
 
 /// One anomaly, explained.
 #[derive(Debug)]
@@ -48,7 +49,7 @@ pub(crate) struct Story {
     pub(crate) picture: Option<String>,
 }
 
-/// An operation, a run of equal reads, a fault, or the time for which a node stored the addition.
+/// An operation, a fault, or a change of a node's copy.
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) from_ns: i64,
@@ -62,15 +63,11 @@ pub(crate) struct Step {
 /// The part that a step plays in its story.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Role {
-    /// A write that adds or removes the item.
     Write,
     Fault,
-    /// A concurrent write that no read shows together with this one.
-    Concurrent,
-    Read,
     /// A node's copy.
     Copy,
-    /// The read that proves the anomaly.
+    /// A read that proves the anomaly.
     Proof,
 }
 
@@ -79,84 +76,69 @@ pub(crate) struct Sources<'a> {
     /// The operations on the carts that get a story, in the order of their invocations.
     pub(crate) operations: &'a [Operation],
     pub(crate) faults: &'a Faults,
-    pub(crate) pattern: &'a Pattern,
 }
 
-/// One addition, and the operations on its cart.
-struct Addition<'a> {
-    sources: &'a Sources<'a>,
+/// The witnesses of one anomaly, and the writes that name its addition.
+struct Evidence<'a> {
     cart: &'a str,
+    /// Empty if the anomaly concerns no addition.
     add_id: &'a str,
     operations: Vec<&'a Operation>,
-}
-
-/// What happened between an acknowledged write and the reads that did not show it.
-#[derive(Default)]
-struct Interval<'a> {
-    /// The faults that overlapped the write.
-    during: Vec<&'a Fault>,
-    /// The faults that began later. Those after which a read still showed the write come last.
-    later: Vec<&'a Fault>,
-    /// A concurrent write that no read shows together with this one.
-    rival: Option<&'a Operation>,
+    /// The faults that were active from the first of the operations to the last witness.
+    faults: Vec<&'a Fault>,
 }
 
 impl Sources<'_> {
     pub(crate) fn anomaly(&self, anomaly: &Anomaly, trace: &[TraceStep]) -> Story {
-        Addition::new(self, &anomaly.cart, &anomaly.add_id).story(anomaly, trace)
+        let Anomaly { class, cart, add_id, witnesses, .. } = anomaly;
+        let evidence = Evidence::new(self, cart, add_id, witnesses);
+        let promise = evidence.find(|operation| operation.has_event(anomaly.promised_index));
+        let proof = evidence.find(|operation| operation.has_event(anomaly.read_index));
+        let proof = proof.or_else(|| evidence.find(|read| evidence.is_returned_by(read)));
+        let promised = promise.map(acknowledgement).unwrap_or_default();
+        let is_removal = promise.is_some_and(|write| !evidence.is_added_by(write));
+        let mut text = evidence.sentence(*class, is_removal, &promised, proof);
+
+        if *class == Class::Lost {
+            if let Some(miss) = evidence.find(|read| read.is_read() && !read.is_final)
+                && miss.completed.time_ns >= 0
+            {
+                let since = seconds(miss.completed.time_ns);
+                text += &format!(" Reads always missed it from {since} on.");
+            }
+            if let Some(TraceStep { node, time_ns, cause, copies: 0, .. }) = trace.last() {
+                text += &format!(" {node} dropped the last copy{} ({cause}).", at(*time_ns));
+            }
+        }
+
+        let steps = evidence.steps().chain(trace.iter().map(Step::of_trace)).collect();
+        evidence.story(class_name(*class), text, Anchor::Item(add_id.clone()), steps)
     }
 
-    pub(crate) fn divergence(&self, diverged: &Diverged) -> Story {
-        let Diverged { cart, nodes, differing, digests } = diverged;
-        let is_typical = |(add_id, _): &(&String, _)| self.pattern.typical.contains(*add_id);
-        let example = differing.iter().find(is_typical).or(differing.first_key_value());
-        let addition = Addition::new(self, cart, example.map_or("", |(add_id, _)| add_id));
-        let mut writes = addition.operations.iter().rev().filter(|it| it.is_ok() && !it.is_read());
-        let write = writes.find(|it| example.is_none() || addition.is_written_by(it));
-
-        let copies = || addition.operations.iter().filter(|it| it.is_final && it.is_local);
-        let interval = write.zip(copies().next());
-        let interval = interval.map(|(write, read)| addition.interval(write, read, None));
-        let interval = interval.unwrap_or_default();
-        let mut steps = interval.steps();
-
-        let mut text = if let Some((_, holders)) = example {
-            steps.extend(addition.writes());
-            steps.extend(addition.reads(|read| read.is_final && read.is_local));
-            let others: Vec<_> = nodes.iter().filter(|it| !holders.contains(it)).cloned().collect();
-            let [holders, others] = [listed(holders, "and"), listed(&others, "or")];
-            format!("{} in {cart} is on {holders}, but not on {others}.", addition.name())
-        } else {
-            steps.extend(write.map(|write| Step::of(write, describe_write(write), Role::Write)));
-            steps.extend(copies().filter_map(|read| {
+    /// Explains how the replicas differ in this addition, or else in their digests.
+    pub(crate) fn divergence(&self, diverged: &Diverged, add_id: Option<&String>) -> Story {
+        let Diverged { cart, nodes, differing, digests, witnesses } = diverged;
+        let evidence = Evidence::new(self, cart, add_id.map_or("", String::as_str), witnesses);
+        let Some((add_id, holders)) = add_id.and_then(|id| differing.get_key_value(id)) else {
+            let step = |read: &&Operation| {
                 let digest = digests.get(read.node.as_ref()?)?;
-                Some(Step::of(
-                    read,
-                    format!("final local read{}: {digest}", via(read)),
-                    Role::Proof,
-                ))
-            }));
+                Some(Step::of(read, &format!("{}{}", read_kind(read), via(read)), digest))
+            };
+            let steps = evidence.operations.iter().filter_map(step).collect();
             let nodes = listed(nodes, "and");
-            format!("{nodes} have the same items in {cart}, but their digests differ.")
+            let text = format!("{nodes} have the same items in {cart}, but their digests differ.");
+            return evidence.story(DIVERGED, text, Anchor::Key(cart.clone()), steps);
         };
 
-        if let Some(write) = write {
-            let what = match example {
-                Some(_) if addition.is_added_by(write) => "It",
-                Some(_) => "Its removal",
-                None => "The last write",
-            };
-            text += &format!(" {what} was acknowledged{}.", acknowledgement(write));
-            text += &interval.overlaps();
-        }
-        let anchor = example.map_or(Anchor::Key(cart.clone()), |(id, _)| Anchor::Item(id.clone()));
-        Story::new(DIVERGED, text, anchor, steps)
+        let others: Vec<_> = nodes.iter().filter(|it| !holders.contains(it)).cloned().collect();
+        let [holders, others] = [listed(holders, "and"), listed(&others, "or")];
+        let text = format!("{} in {cart} is on {holders}, but not on {others}.", evidence.name());
+        evidence.story(DIVERGED, text, Anchor::Item(add_id.clone()), evidence.steps().collect())
     }
 
     pub(crate) fn refusal(&self, refused: &Refused) -> Option<Story> {
         let write = self.operations.iter().find(|write| write.completed.index == refused.index)?;
-        let during = self.faults.between(write.invoked.time_ns, write.completed.time_ns).collect();
-        let interval = Interval { during, ..Interval::default() };
+        let evidence = Evidence::new(self, write.cart(), "", &[refused.index]);
         let error = match &refused.error {
             Some(Value::Text(error)) => format!(" ({error})"),
             Some(error) => format!(" ({error})"),
@@ -164,157 +146,77 @@ impl Sources<'_> {
         };
         let text = format!(
             "client {}'s write to {}{}{} was not acknowledged{error}, although no known fault \
-             explains it.{}",
+             explains it.",
             write.client,
             write.cart(),
             via(write),
             at(write.invoked.time_ns),
-            interval.overlaps(),
         );
-        let mut steps = interval.steps();
-        steps.push(Step::of(write, format!("write{}: not acknowledged", via(write)), Role::Write));
-        Some(Story::new(FAILED_WRITE, text, Anchor::Completion(refused.index), steps))
+        let anchor = Anchor::Completion(refused.index);
+        Some(evidence.story(FAILED_WRITE, text, anchor, evidence.steps().collect()))
     }
 
     pub(crate) fn violation(&self, violation: &MonitorViolation) -> Story {
-        let MonitorViolation { cart, add_id, index, time_ns, why } = violation;
-        let addition = Addition::new(self, cart, add_id);
-        let is_proof = |operation: &Operation| operation.has_event(Some(*index));
-        let mut text = format!("In {cart}{}, {why}.", at(*time_ns));
-        if let Some(proof) = addition.find(is_proof) {
-            let kind = if proof.is_read() { read_kind(proof) } else { "write" };
-            text += &format!(" The request is client {}'s {kind}{}.", proof.client, via(proof));
-        }
-
-        let mut steps = addition.writes();
-        steps.extend(addition.reads(is_proof));
-        if let Some(write) = addition.find(|it| addition.is_added_by(it)) {
-            let outcome = if write.is_ok() {
-                format!("acknowledged{}", acknowledgement(write))
-            } else {
-                format!("sent{} and not acknowledged", via(write))
-            };
-            text += &format!(" The item is {}, {outcome}.", addition.name());
-            let during = self.faults.between(write.invoked.time_ns, *time_ns).collect::<Vec<_>>();
-            if !during.is_empty() {
-                text += &format!(" The time between the two overlapped {}.", named(&during));
-            }
-            steps.extend(Interval { during, ..Interval::default() }.steps());
-        }
-        Story::new(MONITOR, text, Anchor::Item(add_id.clone()), steps)
+        let MonitorViolation { cart, add_id, why, witnesses, .. } = violation;
+        let evidence = Evidence::new(self, cart, add_id, witnesses);
+        let sku = evidence.sku(evidence.find(|it| evidence.is_added_by(it)));
+        let name = format!("\"{sku}\"");
+        // The monitor's sentence has the id as a word of its own.
+        let words = why.split_inclusive([' ', ',']).map(|word| {
+            let id = word.trim_end_matches([' ', ',']);
+            if id == add_id { word.replacen(id, &name, 1) } else { word.to_owned() }
+        });
+        let deeds: Vec<_> = evidence.operations.iter().map(|it| evidence.deed(it)).collect();
+        let text = format!("In {cart}, {}: {}.", words.collect::<String>(), listed(&deeds, "and"));
+        evidence.story(MONITOR, text, Anchor::Item(add_id.clone()), evidence.steps().collect())
     }
 }
 
 impl Story {
-    fn new(class: &'static str, text: String, anchor: Anchor, mut steps: Vec<Step>) -> Self {
-        steps.sort_by_key(|step| step.from_ns);
-        Self { class, text, anchor, steps, picture: None }
-    }
-
     /// The id to search the history for, if the story is about an addition.
     pub(crate) fn add_id(&self) -> Option<&str> {
         if let Anchor::Item(add_id) = &self.anchor { Some(add_id) } else { None }
     }
 }
 
-impl<'a> Interval<'a> {
-    /// Returns a sentence on the faults that overlapped the write, and one on its rival.
-    fn overlaps(&self) -> String {
-        let mut text = String::new();
-        if !self.during.is_empty() {
-            text += &format!(" The write overlapped {}.", named(&self.during));
-        }
-        if let Some(rival) = self.rival {
-            let write = describe_write(rival);
-            text += &format!(
-                " Client {} concurrently {write}, and no later read shows both writes.",
-                rival.client
-            );
-        }
-        text
+impl<'a> Evidence<'a> {
+    fn new(sources: &Sources<'a>, cart: &'a str, add_id: &'a str, witnesses: &[u64]) -> Self {
+        let mut evidence = Self { cart, add_id, operations: Vec::new(), faults: Vec::new() };
+        let on_cart = || sources.operations.iter().filter(|operation| operation.cart() == cart);
+        let is_witness = |it: &&Operation| witnesses.iter().any(|at| it.has_event(Some(*at)));
+        let last = on_cart().filter(is_witness).map(|it| it.completed).max_by_key(|it| it.index);
+        let Some(last) = last else { return evidence };
+
+        // A later removal has no bearing on the anomaly.
+        let is_evidence = |it: &&Operation| {
+            is_witness(it)
+                || evidence.is_added_by(it)
+                || (evidence.is_written_by(it) && it.invoked.index < last.index)
+        };
+        let operations: Vec<_> = on_cart().filter(is_evidence).collect();
+        let first_ns = operations[0].invoked.time_ns;
+        evidence.faults = sources.faults.between(first_ns, last.time_ns).collect();
+        evidence.operations = operations;
+        evidence
     }
 
-    /// Puts faults that concern disks before the other later ones, even if they followed the miss.
-    fn prefer(&mut self, mut faults: Vec<&'a Fault>) {
-        faults.retain(|fault| !is_among(fault, &self.during));
-        self.later.retain(|fault| !is_among(fault, &faults));
-        self.later.splice(0..0, faults);
-    }
-
-    fn steps(&self) -> Vec<Step> {
-        let faults = self.during.iter().chain(&self.later).take(MAX_DRAWN).map(|fault| Step {
-            from_ns: fault.from_ns,
-            to_ns: fault.to_ns,
-            who: "nemesis".to_owned(),
-            what: fault.to_string().trim_start_matches("the ").to_owned()
-                + &fault.to_ns.map(|to| format!(", until {}", seconds(to))).unwrap_or_default(),
-            role: Role::Fault,
-        });
-        let rival =
-            self.rival.map(|write| Step::of(write, describe_write(write), Role::Concurrent));
-        faults.chain(rival).collect()
-    }
-}
-
-impl<'a> Addition<'a> {
-    fn new(sources: &'a Sources<'a>, cart: &'a str, add_id: &'a str) -> Self {
-        let operations = sources.operations.iter();
-        let operations = operations.filter(|operation| operation.cart() == cart).collect();
-        Self { sources, cart, add_id, operations }
-    }
-
-    fn story(&self, anomaly: &Anomaly, trace: &[TraceStep]) -> Story {
-        let promise = self.find(|operation| operation.has_event(anomaly.promised_index));
-        let proof = self.find(|operation| operation.has_event(anomaly.read_index));
-        let proof = proof.or_else(|| self.find(|operation| self.is_returned_by(operation)));
-        // The final reads only prove what an earlier read may have shown first.
-        let is_lasting = matches!(anomaly.class, Class::Lost | Class::Resurrected);
-        let onset = promise.zip(proof).filter(|_| is_lasting);
-        let onset = onset.map(|(write, proof)| self.onset(write, proof));
-        let last_drop =
-            trace.last().filter(|last| last.copies == 0 && anomaly.class == Class::Lost);
-        let lost_ns = last_drop.map(|last| last.time_ns);
-        let interval =
-            promise.zip(onset.or(proof)).map(|(write, read)| self.interval(write, read, lost_ns));
-        let mut interval = interval.unwrap_or_default();
-        let promised = promise.map(acknowledgement).unwrap_or_default();
-        let is_removal = promise.is_some_and(|write| !self.is_added_by(write));
-        let mut text = self.sentence(anomaly.class, is_removal, &promised, proof);
-        text += &interval.overlaps();
-
-        // The sentence about an item that came back has already named the proof.
-        let is_new = |read: &&Operation| !is_removal || !read.has_event(anomaly.read_index);
-        let since =
-            onset.filter(is_new).map(|read| read.completed.time_ns).filter(|time_ns| *time_ns >= 0);
-        if let Some(since) = since.map(seconds) {
-            let verb = if is_removal { "returned" } else { "missed" };
-            text += &format!(" Reads always {verb} it from {since} on.");
+    /// Adds the faults to a text and its steps.
+    fn story(
+        &self,
+        class: &'static str,
+        mut text: String,
+        anchor: Anchor,
+        mut steps: Vec<Step>,
+    ) -> Story {
+        text += &meanwhile(&self.faults);
+        let (drawn, omitted) = self.faults.split_at(self.faults.len().min(MAX_DRAWN));
+        steps.extend(drawn.iter().map(|fault| Step::of_fault(fault)));
+        if let Some(first) = omitted.first() {
+            let what = counted(omitted.len() as u64, "more fault");
+            steps.push(Step { to_ns: None, what, ..Step::of_fault(first) });
         }
-
-        // Reads can miss an addition long before it is lost, as when its only copy is cut off.
-        let (copies, erasures) = copies(trace, self.sources.faults);
-        let is_lost = anomaly.class == Class::Lost;
-        if let Some(TraceStep { node, time_ns, cause, .. }) = last_drop {
-            let time = seconds(*time_ns);
-            text += &format!(" {node} dropped the last copy at {time} ({cause}).");
-        } else if is_lost && !erasures.is_empty() {
-            text += &format!(" It lost a copy in {}.", named(&erasures));
-            interval.prefer(erasures);
-        } else {
-            if is_lost && let Some(write) = promise {
-                interval.prefer(self.disk_losses(write));
-            }
-            // A rival may have replaced the write before these began, so they are only drawn.
-            if interval.rival.is_none() && !interval.later.is_empty() {
-                text += &format!(" After the write came {}.", named(&interval.later));
-            }
-        }
-
-        let mut steps = self.writes();
-        steps.extend(interval.steps());
-        steps.extend(self.reads(|read| proof.is_some_and(|proof| std::ptr::eq(proof, read))));
-        steps.extend(copies);
-        Story::new(class_name(anomaly.class), text, Anchor::Item(self.add_id.to_owned()), steps)
+        steps.sort_by_key(|step| step.from_ns);
+        Story { class, text, anchor, steps, picture: None }
     }
 
     /// Returns the sentence that states an anomaly.
@@ -374,65 +276,6 @@ impl<'a> Addition<'a> {
         }
     }
 
-    /// The successful reads that began after `write` was acknowledged.
-    fn reads_after(&self, write: &Operation) -> impl DoubleEndedIterator<Item = &'a Operation> {
-        let reads = self.operations.iter().copied().filter(|it| it.is_read() && it.is_ok());
-        reads.filter(|read| write.completed.index < read.invoked.index)
-    }
-
-    /// Whether `read` shows what `write` did to this addition.
-    fn is_shown(&self, write: &Operation, read: &Operation) -> bool {
-        self.is_returned_by(read) == self.is_added_by(write)
-    }
-
-    /// The first of the reads up to `proof` that all fail to show `write`.
-    fn onset(&self, write: &Operation, proof: &'a Operation) -> &'a Operation {
-        let reads = self.reads_after(write).filter(|it| it.invoked.index <= proof.invoked.index);
-        reads.rev().take_while(|read| !self.is_shown(write, read)).last().unwrap_or(proof)
-    }
-
-    /// Collects what happened between `write` and `miss`, a read that does not show it. If the
-    /// last copy is known to have been dropped at `lost_ns`, no later fault can be the cause.
-    fn interval(&self, write: &Operation, miss: &Operation, lost_ns: Option<i64>) -> Interval<'a> {
-        let sightings = || self.reads_after(write).filter(|read| self.is_shown(write, read));
-        let last_seen = sightings().rfind(|read| read.invoked.index < miss.invoked.index);
-        let last_seen_ns = last_seen.map_or(0, |read| read.invoked.time_ns);
-        let until_ns = miss.completed.time_ns.min(lost_ns.unwrap_or(i64::MAX));
-        let written_ns = write.completed.time_ns;
-        let faults = self.sources.faults.between(write.invoked.time_ns, until_ns.max(written_ns));
-        let (during, mut later): (Vec<_>, Vec<_>) =
-            faults.partition(|fault| fault.from_ns <= written_ns);
-        later.sort_by_key(|fault| fault.to_ns.is_some_and(|to| to < last_seen_ns));
-
-        // Writes overlap all the time, so one that a read shows beside this one is no rival.
-        let is_rival = |other: &&Operation| {
-            !other.is_read()
-                && other.invoked.index < write.completed.index
-                && write.invoked.index < other.completed.index
-                && other.outcome != EventType::Fail
-                && !self.is_written_by(other)
-                && !sightings().any(|read| has_effect(other, read))
-        };
-        let rivals = self.operations.iter().copied().filter(is_rival);
-        let rival = rivals.min_by_key(|other| !has_effect(other, miss));
-        Interval { during, later, rival }
-    }
-
-    /// Returns the faults that can have destroyed a copy of `write`. Those after which no read
-    /// showed it come first, and among them those on its coordinator.
-    fn disk_losses(&self, write: &Operation) -> Vec<&'a Fault> {
-        let stored_ns = write.completed.time_ns;
-        let later = self.sources.faults.between(stored_ns, i64::MAX);
-        let mut losses: Vec<_> = later.filter(|fault| fault.can_destroy(stored_ns)).collect();
-        let last_seen = self.reads_after(write).rfind(|read| self.is_shown(write, read));
-        let last_seen_ns = last_seen.map_or(0, |read| read.invoked.time_ns);
-        losses.sort_by_key(|fault| {
-            let is_cleared = fault.to_ns.is_some_and(|to| to < last_seen_ns);
-            (is_cleared, write.node.as_ref().is_none_or(|node| !fault.nodes.contains(node)))
-        });
-        losses
-    }
-
     fn find(&self, is_it: impl Fn(&Operation) -> bool) -> Option<&'a Operation> {
         self.operations.iter().copied().find(|operation| is_it(operation))
     }
@@ -463,77 +306,74 @@ impl<'a> Addition<'a> {
         }
     }
 
-    fn writes(&self) -> Vec<Step> {
-        let own = self.operations.iter().filter(|operation| self.is_written_by(operation));
-        let own = own.map(|write| {
-            let what = if self.is_added_by(write) {
-                format!("adds \"{}\"", self.sku(Some(write)))
-            } else {
+    /// Returns what an operation did to the addition: `client 3 missed it at 1.234 s`.
+    fn deed(&self, operation: &Operation) -> String {
+        let deed = match (self.is_added_by(operation), operation.is_ok()) {
+            _ if self.is_returned_by(operation) => "read it",
+            _ if operation.is_read() => "missed it",
+            _ if !self.is_written_by(operation) => "wrote",
+            (true, true) => "added it",
+            (true, false) => "tried to add it",
+            (false, true) => "removed it",
+            (false, false) => "tried to remove it",
+        };
+        format!("client {} {deed}{}", operation.client, at(operation.invoked.time_ns))
+    }
+
+    /// Returns a step for each operation.
+    fn steps(&self) -> impl Iterator<Item = Step> {
+        self.operations.iter().copied().map(|operation| {
+            let request = if operation.is_read() {
+                read_kind(operation).to_owned()
+            } else if self.is_added_by(operation) {
+                format!("adds \"{}\"", self.sku(Some(operation)))
+            } else if self.is_written_by(operation) {
                 "removes it".to_owned()
+            } else {
+                "write".to_owned()
             };
-            let outcome = match write.outcome {
+            let result = match operation.outcome {
+                EventType::Ok if self.is_returned_by(operation) => "present",
+                EventType::Ok if operation.is_read() => "missing",
                 EventType::Ok => "acknowledged",
                 EventType::Fail => "failed",
                 EventType::Info | EventType::Invoke => "outcome unknown",
             };
-            Step::of(write, format!("{what}{}: {outcome}", via(write)), Role::Write)
-        });
-        own.collect()
-    }
-
-    /// The reads that returned the addition or began after it completed. Consecutive reads with the
-    /// same result are one step.
-    fn reads(&self, is_proof: impl Fn(&Operation) -> bool) -> Vec<Step> {
-        let added = self.find(|operation| self.is_added_by(operation));
-        let is_relevant = |read: &Operation| {
-            self.is_returned_by(read)
-                || added.is_some_and(|add| add.completed.index < read.invoked.index)
-        };
-        let reads = self.operations.iter().copied().filter(|o| o.is_read() && o.is_ok());
-        let reads: Vec<_> = reads.filter(|read| is_relevant(read)).collect();
-
-        // A write of the item ends a run, so that the steps show which reads came after it.
-        let writes: Vec<_> = self.operations.iter().filter(|o| self.is_written_by(o)).collect();
-        let key = |read: &Operation| {
-            let after = writes.iter().filter(|write| write.completed.index < read.invoked.index);
-            let proof = is_proof(read).then_some(read.invoked.index);
-            (self.is_returned_by(read), read.is_final, proof, after.count())
-        };
-
-        let step = |run: &[&Operation]| {
-            let first = run[0];
-            let result = if self.is_returned_by(first) { "present" } else { "missing" };
-            let role = if is_proof(first) { Role::Proof } else { Role::Read };
-            if run.len() == 1 {
-                return Step::of(
-                    first,
-                    format!("{}{}: {result}", read_kind(first), via(first)),
-                    role,
-                );
-            }
-            let clients: BTreeSet<_> = run.iter().map(|read| read.client).collect();
-            let noun = if first.is_final { "final read" } else { "read" };
-            Step {
-                from_ns: first.invoked.time_ns,
-                to_ns: run.iter().map(|read| read.completed.time_ns).max(),
-                who: counted(clients.len() as u64, "client"),
-                what: format!("{}: {result}", counted(run.len() as u64, noun)),
-                role,
-            }
-        };
-
-        reads.chunk_by(|one, other| key(one) == key(other)).map(step).collect()
+            Step::of(operation, &(request + &via(operation)), result)
+        })
     }
 }
 
 impl Step {
-    fn of(operation: &Operation, what: String, role: Role) -> Self {
+    fn of(operation: &Operation, request: &str, result: &str) -> Self {
         Self {
             from_ns: operation.invoked.time_ns,
             to_ns: Some(operation.completed.time_ns),
             who: format!("client {}", operation.client),
-            what,
-            role,
+            what: format!("{request}: {result}"),
+            role: if operation.is_read() { Role::Proof } else { Role::Write },
+        }
+    }
+
+    fn of_fault(fault: &Fault) -> Self {
+        let until = fault.to_ns.map(|to| format!(", until {}", seconds(to))).unwrap_or_default();
+        Self {
+            from_ns: fault.from_ns,
+            to_ns: fault.to_ns,
+            who: "nemesis".to_owned(),
+            what: fault.to_string().trim_start_matches("the ").to_owned() + &until,
+            role: Role::Fault,
+        }
+    }
+
+    fn of_trace(TraceStep { time_ns, node, stored, cause, .. }: &TraceStep) -> Self {
+        let verb = if *stored { "stores" } else { "drops" };
+        Self {
+            from_ns: *time_ns,
+            to_ns: Some(*time_ns),
+            who: node.clone(),
+            what: format!("{verb} it ({cause})"),
+            role: Role::Copy,
         }
     }
 }
@@ -551,81 +391,24 @@ pub(crate) fn class_name(class: Class) -> &'static str {
     }
 }
 
-/// Returns one step for each time that a node stored the addition, and the faults that erased such
-/// a copy. A key trace does not record the loss of its node's disk.
-fn copies<'a>(trace: &[TraceStep], faults: &'a Faults) -> (Vec<Step>, Vec<&'a Fault>) {
-    let mut steps = Vec::new();
-    let mut erasures = Vec::new();
-    for (at, TraceStep { time_ns, node, stored, cause, .. }) in trace.iter().enumerate() {
-        let step = |what, to_ns| Step {
-            from_ns: *time_ns,
-            to_ns,
-            who: node.clone(),
-            what,
-            role: Role::Copy,
-        };
-        if !stored {
-            if trace[..at].iter().rfind(|it| it.node == *node).is_none_or(|it| !it.stored) {
-                steps.push(step(format!("drops it ({cause})"), Some(*time_ns)));
-            }
-            continue;
-        }
-
-        let stores = format!("stores it ({cause})");
-        let next = trace[at + 1..].iter().find(|it| it.node == *node);
-        let erased = faults.all().iter().filter_map(|it| Some((it.erases(node, *time_ns)?, it)));
-        let erased = erased.filter(|(ns, _)| next.is_none_or(|next| *ns <= next.time_ns));
-        if let Some(next) = next.filter(|next| !next.stored) {
-            steps.push(step(format!("{stores}, drops it ({})", next.cause), Some(next.time_ns)));
-        } else if let Some((erased_ns, fault)) = erased.min_by_key(|(erased_ns, _)| *erased_ns) {
-            steps.push(step(format!("{stores}, until the {}", fault.kind), Some(erased_ns)));
-            if !is_among(fault, &erasures) {
-                erasures.push(fault);
-            }
-        } else {
-            steps.push(step(stores, next.map(|next| next.time_ns)));
-        }
+/// Returns a sentence that names the faults, or counts them by kind if they are many.
+pub(crate) fn meanwhile(faults: &[&Fault]) -> String {
+    if faults.is_empty() {
+        return String::new();
     }
-    (steps, erasures)
-}
-
-fn is_among(fault: &Fault, faults: &[&Fault]) -> bool {
-    faults.iter().any(|other| std::ptr::eq(*other, fault))
-}
-
-/// Names the first few faults: `the kill of n1 at 3.000 s and 2 other faults`.
-pub(crate) fn named(faults: &[&Fault]) -> String {
-    let name = |fault: &&Fault| format!("{fault} at {}", seconds(fault.from_ns));
-    let mut names: Vec<_> = faults.iter().take(MAX_NAMED).map(name).collect();
     if faults.len() > MAX_NAMED {
-        names.push(counted((faults.len() - MAX_NAMED) as u64, "other fault"));
+        let mut counts = BTreeMap::new();
+        faults.iter().for_each(|fault| *counts.entry(&fault.kind).or_default() += 1);
+        return format!(" Faults meanwhile: {}.", list(&counts));
     }
-    listed(&names, "and")
+    let names: Vec<_> = faults.iter().map(|it| format!("{it}{}", at(it.from_ns))).collect();
+    format!(" Faults meanwhile: {}.", listed(&names, "and"))
 }
 
 /// Lists quantities: `2 and 3`, or `none`.
 fn quantities(all: impl Iterator<Item = String>) -> String {
     let all: Vec<_> = all.collect();
     if all.is_empty() { "none".to_owned() } else { listed(&all, "and") }
-}
-
-/// Whether `read` shows the effect of `write`.
-fn has_effect(write: &Operation, read: &Operation) -> bool {
-    let has = |add_id: &String| read.returned().iter().any(|item| item.add_id == *add_id);
-    match (write.added(), write.removed()) {
-        (Some(item), _) => has(&item.add_id),
-        (None, []) => false,
-        (None, removed) => !removed.iter().any(has),
-    }
-}
-
-/// Describes a write in the past tense: `added "milk" via n2`.
-fn describe_write(write: &Operation) -> String {
-    let what = match write.added() {
-        Some(item) => format!("added \"{}\"", item.sku),
-        None => format!("removed {}", counted(write.removed().len() as u64, "item")),
-    };
-    what + &via(write)
 }
 
 fn read_kind(read: &Operation) -> &'static str {
@@ -660,6 +443,6 @@ fn acknowledgement(write: &Operation) -> String {
 }
 
 /// Returns ` at 1.234 s`, or nothing if the history has no times.
-pub(crate) fn at(time_ns: i64) -> String {
+fn at(time_ns: i64) -> String {
     if time_ns < 0 { String::new() } else { format!(" at {}", seconds(time_ns)) }
 }

@@ -1,9 +1,10 @@
-//! The verdict as `campaign` and `check` print it: about one screen, and the details under
-//! `--verbose`.
+//! The verdict as `campaign` and `check` print it: about seven lines if it is valid, otherwise
+//! about one screen, and the details under `--verbose`.
 
 use std::{
     collections::BTreeMap,
     io::{IsTerminal as _, stdout},
+    mem::take,
     path::Path,
 };
 
@@ -35,6 +36,9 @@ pub const FSYNC: &str = "fsync";
 /// The labels of the facts that say what a campaign has left out.
 pub(crate) const NOT_CHECKED: &str = "not checked";
 pub(crate) const NOT_INJECTED: &str = "not injected";
+/// The labels of the figures that a valid verdict has only under `--verbose`.
+const FIGURES: [&str; 7] =
+    ["availability", "reads", "over HTTP", "hot keys", "cutovers", "stress", audit::SLOW_COMMITS];
 /// The width of the column of labels.
 const LABEL_WIDTH: usize = 14;
 /// The width at which explanations are wrapped, so that lines fit in 100 columns.
@@ -51,6 +55,10 @@ pub struct Summary {
     /// What was checked.
     pub(crate) subject: String,
     pub(crate) properties: Vec<Property>,
+    /// The claims of the properties that the user has asked for.
+    requested: Vec<&'static str>,
+    /// Whether the user has asked for the figures.
+    pub(crate) is_measured: bool,
     /// The violated invariant, and why the history is inconclusive.
     pub(crate) reasons: Vec<Row>,
     pub(crate) diagnosis: Diagnosis,
@@ -77,11 +85,13 @@ impl Summary {
         summary.note_doubts(totals.error.as_deref().unwrap_or_default(), ending);
         let writable = always_writable.clone().unwrap_or_default();
         summary.properties = check.properties(history, &writable);
+        let standard = summary.properties.len();
         summary.properties.extend(statistics::objectives(judged));
         let is_conclusive = totals.error.is_none();
         summary
             .properties
             .extend(judged.monitors.iter().map(|it| monitors::property(it, is_conclusive)));
+        summary.requested = summary.properties[standard..].iter().map(|it| it.claim).collect();
         if totals.verdict != Verdict::Invalid {
             summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));
         }
@@ -113,7 +123,7 @@ impl Summary {
         if !untested.is_empty() {
             summary.reasons.push(("not tested", untested.join(", ")));
         }
-        summary.details = check.details();
+        summary.details.splice(0..0, check.details());
         summary
     }
 
@@ -160,6 +170,8 @@ impl Summary {
             verdict,
             subject,
             properties: Vec::new(),
+            requested: Vec::new(),
+            is_measured: false,
             reasons: error.iter().map(|error| ("inconclusive", (*error).to_owned())).collect(),
             diagnosis: Diagnosis::default(),
             facts: Vec::new(),
@@ -220,20 +232,25 @@ impl Summary {
         let causes = writable.stalled.iter().map(|(cause, count)| (&**cause, *count)).collect();
         let count = writable.stalled.values().sum();
         if count > 0 && self.verdict != Verdict::Invalid {
-            let writes = counted(count, "write");
-            let text = format!("{writes} during stalls of the machine: {}", list(&causes));
+            let text = format!("{} during stalls of the machine", counted(count, "write"));
             self.reasons.push(("not judged", text));
+            let rows =
+                if self.verdict == Verdict::Valid { &mut self.details } else { &mut self.facts };
+            rows.push(("stalls", list(&causes)));
         }
     }
 
-    /// Adds a line for each key of a checker's results to the details.
+    /// Adds the numbers among a checker's results to the details, under their keys.
     pub(crate) fn list_results(&mut self, results: &serde_json::Value) {
+        let mut label = "results";
         for (key, value) in results.as_object().into_iter().flatten() {
-            let mut text = format!("{key}: {value}");
-            if let Some((end, _)) = text.char_indices().nth(TEXT_WIDTH) {
-                text.replace_range(end.., "… (--json shows all)");
+            let entries = value.as_object().into_iter().flatten();
+            let numbers = entries.filter(|(_, value)| value.is_number());
+            let mut numbers: Vec<_> = numbers.map(|(key, it)| format!("{key} → {it}")).collect();
+            numbers.extend(value.as_number().map(ToString::to_string));
+            if !numbers.is_empty() {
+                self.details.push((take(&mut label), format!("{key}: {}", numbers.join(", "))));
             }
-            self.details.push(("", text));
         }
     }
 
@@ -282,8 +299,17 @@ impl Summary {
         };
         let verdict = paint(status, &self.verdict.to_string().to_uppercase());
         let mut lines = vec![format!("{verdict}: {}", one_line(&self.subject))];
-        for Property { status, sentence, .. } in &self.properties {
-            lines.push(format!("  {} {}", paint(*status, status.mark()), one_line(sentence)));
+        let is_brief = self.verdict == Verdict::Valid && !verbose;
+        let (named, others) = self.partition_properties(is_brief);
+        let mut marked: Vec<_> = named.iter().map(|it| (it.status, it.sentence.clone())).collect();
+        if others > 0 {
+            let at = marked.partition_point(|(status, _)| *status == Status::Holds);
+            let noun = if others == 1 { "property" } else { "properties" };
+            marked
+                .insert(at, (Status::Holds, format!("{others} other {noun} held (see --verbose)")));
+        }
+        for (status, sentence) in marked {
+            lines.push(format!("  {} {}", paint(status, status.mark()), one_line(&sentence)));
         }
 
         for rows in self.explanations().chunk_by(|one, next| one.0 == next.0) {
@@ -297,7 +323,9 @@ impl Summary {
             }
         }
 
-        let rows = self.facts.iter().chain(&self.next_steps);
+        let is_shown =
+            |(label, _): &&Row| !is_brief || self.is_measured || !FIGURES.contains(label);
+        let rows = self.facts.iter().filter(is_shown).chain(&self.next_steps);
         lines.extend(rows.map(|(label, text)| row(label, text)));
         if verbose {
             lines.push(String::new());
@@ -305,6 +333,22 @@ impl Summary {
             lines.extend(self.diagnosis.stories.iter().flat_map(story_lines));
         }
         lines.iter().map(|line| mask_credentials(line)).collect()
+    }
+
+    /// Returns the properties that get a line, and the number of the others. A brief verdict names
+    /// the first, which is the workload's promise, the requested ones, and last all without a tick.
+    fn partition_properties(&self, is_brief: bool) -> (Vec<&Property>, usize) {
+        let mut named: Vec<_> = self.properties.iter().collect();
+        if is_brief && let Some(promise) = self.properties.first() {
+            named.retain(|Property { claim, status, .. }| {
+                *claim == promise.claim
+                    || self.requested.contains(claim)
+                    || *status != Status::Holds
+            });
+            named.sort_by_key(|property| property.status != Status::Holds);
+        }
+        let others = self.properties.len() - named.len();
+        (named, others)
     }
 }
 

@@ -2,8 +2,10 @@
 // Arguments: the browser and the binary. It writes into the working directory.
 import assert from "node:assert";
 import { spawnSync } from "node:child_process";
-import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { pathToFileURL } from "node:url";
+import {
+  copyFileSync, cpSync, existsSync, lstatSync, mkdirSync, readFileSync, readlinkSync, writeFileSync,
+} from "node:fs";
+import { fileURLToPath, pathToFileURL } from "node:url";
 import { chromium } from "playwright-core";
 
 const [executablePath, binary] = process.argv.slice(2);
@@ -91,9 +93,9 @@ async function everyLostItemIsListedAndLinksToItsPlace() {
     await link.click();
     await page.locator("#selected", { hasText: `lost in ${cart}:` }).waitFor();
     assert.equal(await page.locator("#key :checked").innerText(), `${cart} (anomaly)`);
-    const [write, read] = await page.locator("#events .anomaly").allInnerTexts();
-    assert.match(write, /add \d+ × .*: ok/);
-    assert.match(read, /without the item/);
+    const witnesses = await page.locator("#events .anomaly").allInnerTexts();
+    assert.match(witnesses[0], /add \d+ × .*: ok/);
+    assert.match(witnesses.at(-1) ?? "", /final .*without the item/);
     await page.locator("#key").selectOption({ index: 1 });
   }
 }
@@ -212,12 +214,35 @@ async function setShowsTheReadThatMissedAnElement() {
   const start = [...operation(0, 0, "add", "7"), ...operation(1, 1, "read", "[]")];
   await openJepsen("set-full-linearizable", [...start, ...operation(2, 2, "read", "[7]")]);
   assert.match(await page.locator("#selected").innerText(), /^stale read: .*missed by client 1's/);
-  assert.match(await page.locator("#events .anomaly").last().innerText(), /without the item/);
+  const witnesses = await page.locator("#events .anomaly").allInnerTexts();
+  assert.match(witnesses.join("\n"), /add 7[^]*without the item[^]*with the item/);
+  assert.match(await page.locator(".facts").innerText(), /checker\s+set-full-linearizable/);
   assert(await page.locator("#key").isHidden());
 
   await openJepsen("set", [...start, ...operation(2, 2, "add", "8")]);
   const lost = await page.locator("#anomalies li").last().innerText();
-  assert.match(lost, /^lost: .*add 8.*missed by client 1's read.*only the last successful read/);
+  assert.match(lost, /^lost: missed by client 1's read.*add 8.*only the last successful read/);
+}
+
+/** Asserts that the files exist to which the page links. */
+async function assertLinksWork() {
+  const links = await page.locator("[href]").evaluateAll(all =>
+    all.map(link => new URL(link.getAttribute("href") ?? "", location.href).href));
+  assert.deepEqual(links.filter(link => !existsSync(fileURLToPath(link))), []);
+}
+
+async function copyWithoutSymbolicLinksKeepsItsLinks() {
+  const flags = "compare w=1 --seeds 1..2 -- --time-limit 15s --rate 20";
+  const { status, stdout, stderr } = spawnSync(binary, flags.split(" "), { encoding: "utf8" });
+  assert.equal(status, 0, stdout + stderr);
+  // CI servers store their artifacts like this.
+  cpSync("store", "artifact", { recursive: true, filter: it => !lstatSync(it).isSymbolicLink() });
+  await page.goto(pathToFileURL(`artifact/${readlinkSync("store/latest")}/report.html`).href);
+  assert.doesNotMatch(await page.locator("body").innerText(), /violated/);
+  await assertLinksWork();
+  await page.getByRole("link", { name: "report", exact: true }).last().click();
+  await page.locator("#viewer").waitFor();
+  await assertLinksWork();
 }
 
 try {
@@ -227,6 +252,7 @@ try {
     timelineHasOneAxisWithZoomAndFilters,
     jepsensRegisterHistoryKeepsItsFaultsAndClientsApart,
     setShowsTheReadThatMissedAnElement,
+    copyWithoutSymbolicLinksKeepsItsLinks,
   ]) {
     await test();
     assert.deepEqual(errors, []);

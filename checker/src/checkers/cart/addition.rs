@@ -40,8 +40,6 @@ pub(crate) struct Addition {
     pub(crate) duplicated: bool,
     pub(crate) phantom: bool,
     pub(crate) resurrected: bool,
-    /// Whether a strict read is among those that resurrected the addition.
-    pub(crate) resurrected_strictly: bool,
     pub(crate) stale_strict: bool,
     pub(crate) unseen: bool,
     pub(crate) misreported: bool,
@@ -97,7 +95,6 @@ impl Addition {
             duplicated: false,
             phantom: false,
             resurrected: false,
-            resurrected_strictly: false,
             stale_strict: false,
             unseen: false,
             misreported: false,

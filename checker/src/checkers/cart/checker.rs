@@ -32,7 +32,8 @@ pub(crate) struct CartChecker {
     pub(crate) waits: Waits,
     pub(crate) shown: ShownChecker,
     processes: Processes,
-    reads: u32,
+    /// The invocation of each successful read, in the order of their numbers.
+    reads: Vec<Moment>,
     /// The cart of the latest final read that has completed.
     finally_read: Option<u32>,
 }
@@ -230,8 +231,13 @@ impl CartChecker {
         let local = pending.local || event.local;
         let strict = pending.strict || event.strict;
         self.finally_read = Some(pending.cart);
-        let failed = &mut self.carts.list[pending.cart as usize].failed_final_reads;
+        let cart = &mut self.carts.list[pending.cart as usize];
+        let failed = &mut cart.failed_final_reads;
+        let failures = failed.len();
         failed.retain(|other| (other.node, other.local) != (node, local));
+        if failed.len() < failures {
+            cart.retries.push(pending.invoked);
+        }
         if event.event_type != EventType::Ok {
             failed.push(FinalRead { node, local, strict, down_since: event.down_since });
         }
@@ -239,10 +245,10 @@ impl CartChecker {
 
     fn read(&mut self, batch: &Batch, event: &Operation, pending: &Pending) -> Result<(), String> {
         let ArgumentSpans { cart: name, items, .. } = event.argument;
-        self.reads += 1;
+        self.reads.push(pending.invoked);
         let local = pending.local || event.local;
         let read = Read {
-            number: self.reads,
+            number: self.reads.len() as u32,
             invoked: pending.invoked,
             strict: (pending.strict || event.strict) && !local,
             final_read: pending.final_read || event.final_read,
@@ -276,7 +282,7 @@ impl CartChecker {
             let node = node.ok_or("a local read names no node")?;
             cart.copies.retain(|other| other.node != node);
             let digest = event.digest.map(|digest| batch.text(digest).into());
-            cart.copies.push(LocalReplica { node, returned, digest });
+            cart.copies.push(LocalReplica { node, read: read.invoked, returned, digest });
         } else if let Some(node) = node
             && !read.strict
         {
@@ -310,6 +316,11 @@ impl CartChecker {
                 }
             }
         }
+    }
+
+    /// Returns the invocation of the successful read with this number.
+    pub(crate) fn invocation(&self, read: u32) -> Moment {
+        self.reads[read as usize - 1]
     }
 
     fn cart_and_recorder(&mut self, cart: u32) -> (&mut Cart, Recorder<'_>) {

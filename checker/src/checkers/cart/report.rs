@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{
-    addition::Addition,
+    addition::{Addition, ReadKind, Watch},
     checker::CartChecker,
     results::{Anomaly, Class, Diverged, Results},
     rules::Finding,
@@ -101,8 +101,9 @@ fn proof_of_loss(checker: &CartChecker, cart: &Cart, state: &Addition) -> Option
 /// Guarantees: "Once replicas have converged, a removed addition stays removed."
 fn is_unreplicated_removal(checker: &CartChecker, finding: &Finding) -> bool {
     let cart = &checker.carts.list[finding.cart as usize];
-    let state = &cart.additions[finding.addition as usize];
-    if finding.class != Class::Resurrected || state.resurrected_strictly {
+    if finding.class != Class::Resurrected
+        || cart.strict_resurrections.contains_key(&finding.addition)
+    {
         return false;
     }
     let holders =
@@ -152,6 +153,7 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
     let unknown_count = count(&checker, is_absent) - lost.len() as u64 + vanished;
     let compared_count = checker.carts.list.iter().filter(|cart| is_compared(cart)).count() as u64;
     let is_all_compared = compared_count == checker.carts.list.len() as u64 && error.is_none();
+    let described: Vec<_> = found.iter().map(|found| describe(&checker, found)).collect();
     let conclusive = if error.is_none() { Verdict::Valid } else { Verdict::Unknown };
 
     Results {
@@ -189,7 +191,8 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
         stale,
         worst_stale_latency_ms: worst_stale.iter().filter_map(|s| s.latency_ms).max().unwrap_or(0),
         worst_stale,
-        anomalies: anomalies(&checker, found),
+        anomalies: first_violations(&described),
+        described,
         ops: CartOperation::ALL.map(CartOperation::name).into_iter().zip(checker.counts).collect(),
         cart_count: checker.carts.list.len() as u64,
         unread_count: unread.len() as u64,
@@ -296,6 +299,7 @@ fn differences(checker: &CartChecker, cart: &Cart) -> Option<Diverged> {
             .into_iter()
             .map(|(addition, nodes)| (cart.add_id(addition).to_owned(), names(nodes)))
             .collect(),
+        witnesses: indexes(checker, cart.copies.iter().map(|copy| copy.read)),
     })
 }
 
@@ -308,16 +312,58 @@ fn describe(checker: &CartChecker, found: &Finding) -> Anomaly {
         promised_index: checker.timeline.index(found.promised),
         read_index: checker.timeline.index(found.read),
         latency_ms: checker.timeline.between(found.promised, found.read).map(|ns| ns / 1_000_000),
+        witnesses: witnesses(checker, cart, found),
     }
 }
 
-fn anomalies(checker: &CartChecker, found: &[Finding]) -> Vec<Anomaly> {
-    let mut described: BTreeMap<Class, usize> = BTreeMap::new();
+/// Returns the events that prove an anomaly.
+fn witnesses(checker: &CartChecker, cart: &Cart, found: &Finding) -> Vec<u64> {
+    let state = &cart.additions[found.addition as usize];
+    let mut moments = vec![found.promised];
+    match found.class {
+        Class::Lost => {
+            // The first of the reads that have missed it ever since tells when it vanished.
+            if let Watch::Missing(read) = state.watches[ReadKind::Any as usize] {
+                moments.push(checker.invocation(read));
+            }
+            // Without its retry, a failed final read would leave the loss unknown.
+            moments.extend(cart.retries.iter().chain([&found.read]));
+        }
+        Class::Resurrected => {
+            if let Some(strict_read) = cart.strict_resurrections.get(&found.addition) {
+                moments.push(*strict_read);
+            } else {
+                // The replicas agree, so this is no removal that has yet to reach one of them.
+                moments.extend(cart.copies.iter().map(|copy| copy.read));
+                moments.extend(cart.retries.iter().chain([&found.read]));
+            }
+        }
+        Class::Denied => moments.push(checker.invocation(state.returned_in)),
+        Class::Phantom
+        | Class::Duplicated
+        | Class::StaleStrict
+        | Class::Unseen
+        | Class::Misreported
+        | Class::Stale => moments.push(found.read),
+    }
+    indexes(checker, moments.into_iter())
+}
+
+/// Returns the distinct indexes of these events in ascending order.
+fn indexes(checker: &CartChecker, moments: impl Iterator<Item = Moment>) -> Vec<u64> {
+    let mut indexes: Vec<_> = moments.filter_map(|moment| checker.timeline.index(moment)).collect();
+    indexes.sort_unstable();
+    indexes.dedup();
+    indexes
+}
+
+fn first_violations(described: &[Anomaly]) -> Vec<Anomaly> {
+    let mut counts: BTreeMap<Class, usize> = BTreeMap::new();
     let mut anomalies = Vec::new();
-    for found in found.iter().filter(|found| found.class.is_violation()) {
-        let already = described.entry(found.class).or_default();
+    for anomaly in described.iter().filter(|anomaly| anomaly.class.is_violation()) {
+        let already = counts.entry(anomaly.class).or_default();
         if *already < MAX_DESCRIBED {
-            anomalies.push(describe(checker, found));
+            anomalies.push(anomaly.clone());
         }
         *already += 1;
     }

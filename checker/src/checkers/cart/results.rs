@@ -93,6 +93,9 @@ pub struct Results {
     pub worst_stale: Vec<Anomaly>,
     /// Details of the anomalies that make the history invalid: at most 100 per class.
     pub anomalies: Vec<Anomaly>,
+    /// Details of every anomaly, including the stale additions.
+    #[serde(skip)]
+    pub described: Vec<Anomaly>,
     /// The fraction of acknowledged writes, and the longest write gap.
     pub availability: Availability,
     /// Operations by name and outcome.
@@ -143,6 +146,9 @@ pub struct Diverged {
     pub differing: BTreeMap<String, Vec<String>>,
     /// Each owner's digest, if the digests differ. This also reveals divergence in hidden state.
     pub digests: BTreeMap<String, String>,
+    /// The indexes of the invocations of the owners' reads.
+    #[serde(skip)]
+    pub witnesses: Vec<u64>,
 }
 
 /// Classes of anomalies of an addition.
@@ -205,6 +211,10 @@ pub struct Anomaly {
     pub read_index: Option<u64>,
     /// Milliseconds from the acknowledgement to the read, if both have timestamps.
     pub latency_ms: Option<u64>,
+    /// The operations that prove the anomaly together with the writes that name the addition, each
+    /// by the index of one of its events.
+    #[serde(skip)]
+    pub witnesses: Vec<u64>,
 }
 
 /// The availability of writes (`add`, `cancel` and `change`).

@@ -268,7 +268,9 @@ impl Cart {
         };
         let cancelled = state.cancelled;
         if forbidden < read.invoked {
-            state.resurrected_strictly |= read.strict;
+            if read.strict {
+                self.strict_resurrections.entry(addition).or_insert(read.invoked);
+            }
             if !std::mem::replace(&mut state.resurrected, true) {
                 recorder.record(Class::Resurrected, addition, forbidden, read.invoked);
             }

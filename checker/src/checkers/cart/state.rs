@@ -30,6 +30,10 @@ pub(crate) struct Cart {
     pub(crate) deferred: Vec<DeferredMiss>,
     /// The final reads that failed and have not been retried successfully.
     pub(crate) failed_final_reads: Vec<FinalRead>,
+    /// The invocations of the retries of failed final reads.
+    pub(crate) retries: Vec<Moment>,
+    /// For each addition that a strict read has resurrected, the invocation of the first such read.
+    pub(crate) strict_resurrections: BTreeMap<u32, Moment>,
     /// The invocation of the last final read.
     pub(crate) last_final_read: Option<Moment>,
     /// Each owner's replica, from its last local final read.
@@ -66,7 +70,9 @@ pub(crate) struct FinalRead {
 pub(crate) struct LocalReplica {
     /// The owner's index among the interned node names.
     pub(crate) node: u32,
-    /// The additions that the local read returned.
+    /// The invocation of the local read.
+    pub(crate) read: Moment,
+    /// The additions that it returned.
     pub(crate) returned: Vec<u32>,
     /// The replica's digest, if the history records it.
     pub(crate) digest: Option<Box<str>>,
@@ -84,6 +90,8 @@ impl Cart {
             expected: Default::default(),
             deferred: Vec::new(),
             failed_final_reads: Vec::new(),
+            retries: Vec::new(),
+            strict_resurrections: BTreeMap::new(),
             last_final_read: None,
             copies: Vec::new(),
             node_reads: BTreeMap::new(),

@@ -25,7 +25,8 @@ impl Timeline {
     pub(crate) fn push(&mut self, index: u64, time: i64) -> Moment {
         let moment = Moment(self.times.len() as u32);
         self.times.push(time);
-        if self.index(moment) != Some(index) {
+        let next = self.runs.last().map(|(first, at)| at.checked_add((moment.0 - first.0).into()));
+        if next.flatten() != Some(index) {
             self.runs.push((moment, index));
         }
         moment
@@ -34,7 +35,8 @@ impl Timeline {
     /// Returns the event's index in the history; `None` for [`Moment::NEVER`].
     pub(crate) fn index(&self, moment: Moment) -> Option<u64> {
         self.times.get(moment.0 as usize)?;
-        let (first, index) = self.runs.iter().rfind(|(first, _)| *first <= moment)?;
+        let begun = self.runs.partition_point(|(first, _)| *first <= moment);
+        let (first, index) = self.runs[..begun].last()?;
         index.checked_add(u64::from(moment.0 - first.0))
     }
 

@@ -1,6 +1,9 @@
 //! Monitors on a history: the adapter from its events, for campaigns, `check` and the simulator.
 
-use std::collections::BTreeMap;
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use cartwheel_checker::{
     Event, EventType, Process, Verdict, cart::CartValue, writable::may_lose_disk,
@@ -39,17 +42,40 @@ pub struct MonitorViolation {
     pub time_ns: i64,
     /// The monitor's explanation.
     pub why: String,
+    /// The request, and the reads without which the cart's writes would not violate the guarantee
+    /// for this addition, each by the index of one of its events.
+    #[serde(skip)]
+    pub witnesses: Vec<u64>,
 }
 
+/// The events of a cart up to its violation, each with the invocation's index if it is a read's.
+type Excerpt = Vec<(Option<u64>, Event)>;
+
 impl Monitored {
+    /// Runs a monitor. If it finds violations, it streams the events again for their witnesses.
+    pub(super) fn new<I: Iterator<Item = Event>>(
+        guarantee: Guarantee,
+        events: impl Fn() -> I,
+    ) -> Self {
+        let mut found = Self::run(guarantee, events());
+        if !found.violations.is_empty() {
+            let excerpts = excerpts(&found.violations, events());
+            for (violation, excerpt) in found.violations.iter_mut().zip(excerpts) {
+                violation.witnesses = violation.find_witnesses(guarantee, &excerpt);
+            }
+        }
+        found
+    }
+
     /// Runs a monitor up to the first malformed invocation, which the workload's checker reports.
-    pub(super) fn new(guarantee: Guarantee, events: impl Iterator<Item = Event>) -> Self {
+    fn run(guarantee: Guarantee, events: impl Iterator<Item = impl Borrow<Event>>) -> Self {
         let mut found =
             Self { guarantee, checked_count: 0, stopped_count: 0, violations: Vec::new() };
         let mut watcher = Watcher::new(guarantee);
         // The cart of each client's open request, and whether that is a final read.
         let mut open = BTreeMap::new();
         for event in events {
+            let event: &Event = event.borrow();
             let Process::Client(client) = event.process else {
                 if may_lose_disk(&event.f) {
                     watcher.lose_disk();
@@ -59,7 +85,7 @@ impl Monitored {
                 continue;
             };
             if event.event_type == EventType::Invoke {
-                let Ok(value) = CartValue::from_event(&event) else { break };
+                let Ok(value) = CartValue::from_event(event) else { break };
                 if !event.local {
                     watcher.invoke(value.cart(), request(client, event.strict, &value));
                     open.insert(client, (value.cart().to_owned(), event.final_read));
@@ -69,7 +95,7 @@ impl Monitored {
 
             // Of the completions, only that of a successful read must have a value.
             let Some((cart, is_final)) = open.remove(&client) else { continue };
-            let outcome = match (event.event_type, CartValue::from_event(&event)) {
+            let outcome = match (event.event_type, CartValue::from_event(event)) {
                 (EventType::Ok, _) if event.f != "read" => Outcome::Written,
                 (EventType::Ok, Ok(CartValue::Read { items: Some(items), .. })) if !event.local => {
                     Outcome::Read(items.iter().map(|item| Id::from(&*item.add_id)).collect())
@@ -89,6 +115,7 @@ impl Monitored {
                     index: event.index,
                     time_ns: event.time,
                     why,
+                    witnesses: Vec::new(),
                 }),
             }
         }
@@ -111,6 +138,68 @@ impl Monitored {
         }
         Verdict::from_bool(self.violations.is_empty())
     }
+}
+
+impl MonitorViolation {
+    /// Drops reads, the earliest first and in ever smaller groups, while the violation remains.
+    fn find_witnesses(&self, guarantee: Guarantee, excerpt: &Excerpt) -> Vec<u64> {
+        let is_violated_by = |reads: &[u64]| {
+            let is_kept =
+                |read: &Option<u64>| read.is_none_or(|it| reads.binary_search(&it).is_ok());
+            let events = excerpt.iter().filter(|(read, _)| is_kept(read)).map(|(_, event)| event);
+            let found = Monitored::run(guarantee, events).violations;
+            found.iter().any(|other| other.index == self.index && other.add_id == self.add_id)
+        };
+
+        let reads: BTreeSet<_> = excerpt.iter().filter_map(|(read, _)| *read).collect();
+        let mut reads = Vec::from_iter(reads);
+        let mut size = reads.len() + 1;
+        while size > 1 {
+            size = size.div_ceil(2);
+            let mut at = 0;
+            while at < reads.len() {
+                let rest = [&reads[..at], &reads[reads.len().min(at + size)..]].concat();
+                if is_violated_by(&rest) {
+                    reads = rest;
+                } else {
+                    at += size;
+                }
+            }
+        }
+        reads.push(self.index);
+        reads
+    }
+}
+
+/// Returns the excerpt of each violation. All of them have the events of the nemesis.
+fn excerpts(violations: &[MonitorViolation], events: impl Iterator<Item = Event>) -> Vec<Excerpt> {
+    let mut excerpts = vec![Excerpt::new(); violations.len()];
+    // The numbers of the violations that have not occurred yet, by cart.
+    let mut pending: BTreeMap<_, _> = violations.iter().map(|it| &*it.cart).zip(0..).collect();
+    let mut open = BTreeMap::new();
+    for event in events {
+        let Process::Client(client) = event.process else {
+            if may_lose_disk(&event.f) || event.f == "quiet" {
+                pending.values().for_each(|at: &usize| excerpts[*at].push((None, event.clone())));
+            }
+            continue;
+        };
+        let operation = if event.event_type == EventType::Invoke {
+            let Ok(value) = CartValue::from_event(&event) else { break };
+            let Some(&at) = pending.get(value.cart()) else { continue };
+            let read = (event.f == "read").then_some(event.index);
+            open.insert(client, (at, read));
+            Some((at, read))
+        } else {
+            open.remove(&client)
+        };
+        let Some((at, read)) = operation else { continue };
+        if event.index == violations[at].index {
+            pending.remove(&*violations[at].cart);
+        }
+        excerpts[at].push((read, event));
+    }
+    excerpts
 }
 
 fn request(client: u64, is_strict: bool, value: &CartValue) -> Request {
@@ -163,7 +252,7 @@ mod tests {
     }
 
     fn verdict(events: Vec<Event>) -> Verdict {
-        Monitored::new(Guarantee::monotonic_reads, events.into_iter()).verdict()
+        Monitored::run(Guarantee::monotonic_reads, events.iter()).verdict()
     }
 
     #[test]

@@ -311,7 +311,7 @@ impl Record {
     fn run_monitors<I: Iterator<Item = Event>>(&mut self, events: impl Fn() -> I) {
         for &guarantee in Guarantee::ALL {
             if self.setup.require.contains(&Required::Monitor(guarantee)) {
-                self.monitors.push(Monitored::new(guarantee, events()));
+                self.monitors.push(Monitored::new(guarantee, &events));
             }
         }
     }

@@ -209,29 +209,6 @@ impl Fault {
         let f = self.begin.0.as_str();
         matches!(f, "wipe" | DESTROY_DISKS | "zone-destroy" | "remove" | "replace" | "corrupt")
     }
-
-    /// Whether the fault can have destroyed data that a node stored at `stored_ns`.
-    pub(crate) fn can_destroy(&self, stored_ns: i64) -> bool {
-        match self.begin.0.as_str() {
-            "corrupt" | "power-off" => stored_ns <= self.from_ns,
-            "start-clone" => self.from_ns <= stored_ns && Some(stored_ns) <= self.to_ns,
-            _ => self.nodes.iter().any(|node| self.erases(node, stored_ns).is_some()),
-        }
-    }
-
-    /// Returns when the fault erased what `node` stored at `stored_ns`, if it did. The history does
-    /// not say whether a removed node returned with its disk, so every removal counts.
-    pub(crate) fn erases(&self, node: &str, stored_ns: i64) -> Option<i64> {
-        let (f, value) = &self.begin;
-        let erased_ns = match f.as_str() {
-            "wipe" | DESTROY_DISKS => self.from_ns,
-            "zone-destroy" | "remove" => self.to_ns?,
-            "replace" if first_name(value) == Some(node) => self.to_ns?,
-            "copy-store" if self.from_ns <= stored_ns => self.to_ns?,
-            _ => return None,
-        };
-        (stored_ns <= erased_ns && self.nodes.iter().any(|it| it == node)).then_some(erased_ns)
-    }
 }
 
 impl fmt::Display for Fault {

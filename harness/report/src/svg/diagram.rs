@@ -5,23 +5,16 @@
 
 use std::fmt::Write as _;
 
-use cartwheel_campaign::words::{counted, escape, seconds};
+use cartwheel_campaign::words::{escape, seconds};
 
 use super::chart::legend;
 use crate::story::{Role, Step};
 
 /// The width of the shortest bar, in percent of the axis.
 const MIN_BAR: f64 = 1.5;
-/// The number of steps after which only writes, faults and the proof are drawn.
-const MAX_STEPS: usize = 20;
 
 /// Draws the steps of a story.
-pub(crate) fn render(all: &[Step]) -> String {
-    let is_drawn = |(at, step): &(usize, &Step)| {
-        *at < MAX_STEPS || matches!(step.role, Role::Write | Role::Fault | Role::Proof)
-    };
-    let steps: Vec<_> = all.iter().enumerate().filter(is_drawn).map(|(_, step)| step).collect();
-
+pub(crate) fn render(steps: &[Step]) -> String {
     // Times are placed by rank, so that steps in quick succession stay apart.
     let mut times: Vec<_> = steps.iter().map(|step| step.from_ns).collect();
     times.extend(steps.iter().filter_map(|step| step.to_ns));
@@ -33,7 +26,7 @@ pub(crate) fn render(all: &[Step]) -> String {
     };
 
     let mut rows = String::new();
-    for step in &steps {
+    for step in steps {
         let left = x(step.from_ns);
         let right = step.to_ns.map_or(100.0, x).max(left + MIN_BAR);
         let _ = write!(
@@ -49,14 +42,10 @@ pub(crate) fn render(all: &[Step]) -> String {
         );
     }
 
-    let roles = [Role::Write, Role::Fault, Role::Concurrent, Role::Copy, Role::Read, Role::Proof];
+    let roles = [Role::Write, Role::Fault, Role::Copy, Role::Proof];
     let roles = roles.into_iter().filter(|role| steps.iter().any(|step| step.role == *role));
-    let omitted = match all.len() - steps.len() {
-        0 => String::new(),
-        count => format!("; {} omitted", counted(count as u64, "later step")),
-    };
     format!(
-        r#"<figure><figcaption><span>In order, not to scale{omitted}</span>{}</figcaption>
+        r#"<figure><figcaption><span>In order, not to scale</span>{}</figcaption>
 <ol class="steps">{rows}</ol></figure>"#,
         legend(&roles.map(style).collect::<Vec<_>>()),
     )
@@ -65,11 +54,9 @@ pub(crate) fn render(all: &[Step]) -> String {
 /// Returns a role's CSS class and its name in the legend.
 fn style(role: Role) -> (&'static str, &'static str) {
     match role {
-        Role::Write => ("ok", "write of this item"),
+        Role::Write => ("ok", "write"),
         Role::Fault => ("kill", "fault"),
-        Role::Concurrent => ("pause", "concurrent write"),
-        Role::Copy => ("network", "copy on a node"),
-        Role::Read => ("read", "reads"),
+        Role::Copy => ("network", "change of a node's copy"),
         Role::Proof => ("anomaly", "read that proves the anomaly"),
     }
 }

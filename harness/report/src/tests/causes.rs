@@ -1,4 +1,4 @@
-//! Tests that stories state what overlapped, on small histories with one client for each write.
+//! Tests that stories show only their evidence, on small histories with one client for each write.
 
 use cartwheel_checker::Value;
 
@@ -76,7 +76,7 @@ fn example(summary: &Summary) -> (&str, Vec<&str>) {
 }
 
 #[test]
-fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
+fn a_loss_shows_its_witnesses_and_the_faults_between_them() {
     let mut script = Script::default();
     script.fault([100, 200], KILL, r#""n3""#);
     script.fault([900, 1_100], PARTITION, ISOLATE_N1);
@@ -86,20 +86,20 @@ fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
     script.read(1_500, "c", &["milk", "eggs"], |event| event);
     script.fault([2_000, 2_500], POWER, r#"["n1", "n2"]"#);
     script.read(3_000, "c", &["eggs"], |event| event);
-    script.fault([4_000, 4_500], KILL, r#""n3""#);
+    script.read(4_000, "c", &["eggs"], |event| event);
     script.read(9_000, "c", &["eggs"], Event::with_final);
+    script.fault([9_100, 9_500], KILL, r#""n3""#);
     let summary = script.check();
     let (text, steps) = example(&summary);
     let expected = "\"milk\" in c was acknowledged (first choice n1) at 1.000 s and never removed, \
-        but no final read has it. The write overlapped the partition n1 | n2 n3 at 0.900 s. \
-        Reads always missed it from 3.000 s on. After the write came the power loss on n1 and n2 \
-        at 2.000 s and the pause of n2 at 1.200 s.";
+        but no final read has it. Reads always missed it from 3.000 s on. Faults meanwhile: the \
+        partition n1 | n2 n3 at 0.900 s, the pause of n2 at 1.200 s and the power loss on n1 and \
+        n2 at 2.000 s.";
     assert!(text.ends_with(expected), "{text}");
     let expected = [
         "partition n1 | n2 n3, until 1.100 s",
         "adds \"milk\" (first choice n1): acknowledged",
         "pause of n2, until 1.300 s",
-        "read: present",
         "power loss on n1 and n2, until 2.500 s",
         "read: missing",
         "final read: missing",
@@ -111,80 +111,41 @@ fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
 }
 
 #[test]
-fn a_loss_names_the_disk_loss_after_the_first_miss_which_ends_the_copy() {
-    for (names, value, name, erased_ms) in [
-        (["wipe", "after-wipe"], r#""n1""#, "wipe of n1", 3_000),
-        (["zone-destroy", "after-zone-destroy"], r#"["z1", ["n1"]]"#, "zone loss on n1", 4_000),
-        (["remove", "after-remove"], r#""n1""#, "removal of n1", 4_000),
-    ] {
-        let mut script = Script::default();
-        script.fault([100, 200], names, value);
-        script.add(1_000, "n1", "c", "milk");
-        script.read(1_500, "c", &[], |event| event);
-        script.fault([2_000, 2_500], ["copy-store", "roll-back"], r#""n1""#);
-        script.fault([3_000, 4_000], names, value);
-        script.read(9_000, "c", &[], Event::with_final);
-        let events = script.events();
-        let mut results = results(&events, &[]);
-
-        let (summary, _) = report(&events, &results, PlatformKind::Proxy);
-        let (text, steps) = example(&summary);
-        assert!(text.contains(&format!("write came the {name} at 3.000 s")), "{text}");
-        assert!(steps.iter().any(|step| step.starts_with(name)), "{steps:?}");
-
-        let stored = TraceStep {
-            time_ns: 995_000_000,
-            node: "n1".to_owned(),
-            stored: true,
-            copies: 1,
-            cause: "Put from n2".to_owned(),
-            input: String::new(),
-        };
-        results.traces.insert("milk".to_owned(), vec![stored]);
-        let story = report(&events, &results, PlatformKind::Proxy).0.diagnosis.stories.remove(0);
-        assert!(story.text.contains(&format!("It lost a copy in the {name}")), "{story:?}");
-        let copy = story.steps.iter().find(|step| step.who == "n1").expect("a copy");
-        assert_eq!(copy.to_ns, Some(erased_ms * 1_000_000));
+fn every_kind_of_fault_between_a_removal_and_the_read_is_named() {
+    let mut script = Script::default();
+    script.add(1_000, "n1", "c", "milk");
+    script.remove(1_100, "milk");
+    for ms in (2_000..6_000).step_by(100) {
+        script.fault([ms, ms + 50], KILL, r#""n2""#);
     }
-}
-
-#[test]
-fn fault_after_the_last_copy_was_dropped_is_not_named() {
-    let mut script = Script::default();
-    script.add(1_000, "n1", "c", "milk");
-    script.fault([2_000, 2_500], ["pause", "resume"], r#""n3""#);
-    script.fault([4_357, 5_000], KILL, r#""n2""#);
-    script.read(9_000, "c", &[], Event::with_final);
-    let events = script.events();
-    let mut results = results(&events, &[]);
-    let dropped = TraceStep {
-        time_ns: 3_963_000_000,
-        node: "n1".to_owned(),
-        stored: false,
-        copies: 0,
-        cause: "Put from n2".to_owned(),
-        input: String::new(),
-    };
-    results.traces.insert("milk".to_owned(), vec![dropped]);
-
-    let (summary, _) = report(&events, &results, PlatformKind::Proxy);
-    let (text, steps) = example(&summary);
-    assert!(!text.contains("pause") && !text.contains("kill"), "{text}");
-    assert!(steps.concat().contains("pause") && !steps.concat().contains("kill"), "{steps:?}");
-}
-
-#[test]
-fn story_names_every_fault_that_the_write_ran_through() {
-    let mut script = Script::default();
-    script.fault([900, 992], KILL, r#""n2""#);
-    script.fault([993, 995], ["pause", "resume"], r#""n3""#);
-    script.fault([996, 998], PARTITION, ISOLATE_N1);
-    script.add(1_000, "n1", "c", "milk");
-    script.read(9_000, "c", &[], Event::with_final);
+    script.fault([7_000, 7_500], ["wipe", "after-wipe"], r#""n1""#);
+    script.read(9_000, "c", &["milk"], Event::with_final);
     let summary = script.check();
-    let expected = "overlapped the kill of n2 at 0.900 s, the pause of n3 at 0.993 s and the \
-                    partition n1 | n2 n3 at 0.996 s.";
-    assert!(example(&summary).0.contains(expected), "{summary:?}");
+    let (text, steps) = example(&summary);
+    assert!(text.ends_with("returned it. Faults meanwhile: 40 kill, 1 wipe."), "{text}");
+    assert_eq!(steps[steps.len() - 2..], ["11 more faults", "final read: present"]);
+}
+
+#[test]
+fn violation_of_a_monitor_shows_only_the_reads_that_it_needs() {
+    let mut script = Script::default();
+    script.add(100, "n1", "c", "milk");
+    let strict = |event: Event| event.with_strict(true);
+    [200, 300, 400].into_iter().for_each(|ms| script.read(ms, "c", &["milk"], strict));
+    script.remove(500, "milk");
+    script.read(600, "c", &[], strict);
+    script.read(700, "c", &[], |event| event);
+    script.read(800, "c", &["milk"], strict);
+    script.remove(1_000, "milk");
+    script.fault([900, 950], KILL, r#""n2""#);
+    let file = write_history(&script.events());
+    let monitor = ["strict reads are monotonic".parse().expect("a monitor")];
+    let checked = check_file(file.path(), None, &monitor, |_| {}).expect("results");
+    let expected = "In c, a strict read returns \"milk\", which an earlier one found removed: \
+        client 0 added it at 0.090 s, client 6 read it at 0.399 s, client 8 removed it at 0.490 s, \
+        client 10 missed it at 0.599 s and client 14 read it at 0.799 s.";
+    assert_eq!(example(&checked.summary).0, expected);
+    assert!(!checked.page().expect("a page").contains("remove 1 item at 1.000 s"));
 }
 
 #[test]
@@ -236,23 +197,6 @@ fn serving_node_replaces_the_first_choice() {
 }
 
 #[test]
-fn concurrent_write_is_named_instead_of_later_faults_unless_a_read_shows_both() {
-    for (first_read, is_rival) in [(&["eggs"][..], true), (&[], true), (&["eggs", "milk"], false)] {
-        let mut script = Script::default();
-        script.add(1_000, "n1", "c", "milk");
-        script.add(1_005, "n2", "c", "eggs");
-        script.fault([1_100, 1_200], PARTITION, ISOLATE_N1);
-        script.read(1_500, "c", first_read, |event| event);
-        script.read(9_000, "c", &["eggs"], Event::with_final);
-        let summary = script.check();
-        let (text, steps) = example(&summary);
-        assert_eq!(text.contains("concurrently added \"eggs\""), is_rival, "{text}");
-        assert_eq!(text.contains("partition"), !is_rival, "{text}");
-        assert!(steps.concat().contains("partition"), "{steps:?}");
-    }
-}
-
-#[test]
 fn a_pattern_is_reported_only_if_it_sets_the_losses_apart() {
     let pattern = |is_lost: fn(i64, &str) -> bool| {
         let mut script = Script::default();
@@ -291,8 +235,7 @@ fn diverged_replicas_get_a_timeline() {
     }
     let summary = script.check();
     let (text, steps) = example(&summary);
-    let expected = "is on n1, but not on n2. It was acknowledged (first choice n1) at \
-                    1.000 s. The write overlapped the kill of n2 at 0.900 s.";
+    let expected = "is on n1, but not on n2. Faults meanwhile: the kill of n2 at 0.900 s.";
     assert!(text.ends_with(expected), "{text}");
     let expected = [
         "kill of n2, until 1.100 s",

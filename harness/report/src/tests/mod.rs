@@ -24,6 +24,7 @@ use cartwheel_scenarios::Scenario;
 use super::{property::Status, summary::MAX_LINES, *};
 
 mod causes;
+mod witnesses;
 
 const ADD_ID: &str = "019b76da-ab93-7ea2-85e8-1eef41b81485";
 
@@ -107,8 +108,8 @@ fn only_properties_that_were_exercised_get_a_tick() {
     let (summary, _) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
     let expected = [
         "  ✓ no acknowledged addition was lost: 2 checked",
+        "  ✓ 1 other property held (see --verbose)",
         "  - no removed item came back: not exercised",
-        "  ✓ no read had a duplicate or phantom item: 13 checked, 1 of them final",
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
@@ -116,14 +117,21 @@ fn only_properties_that_were_exercised_get_a_tick() {
          membership change",
         "  fsync         not tested: no commit could be checked, and the nemesis `power` did not \
          run",
-        "  availability  writable 100% of the time at any latency, longest gap 2,000 ms",
-        "  reads         readable 100% of the time at any latency; 0.00% of 12 were stale",
         "  report        report.html",
         "  reproduce     cartwheel campaign --seed 1",
     ];
     let lines = summary.lines(false, false);
     assert!(lines[0].starts_with("VALID: "), "{lines:?}");
     assert_eq!(lines[1..], expected);
+
+    let lines = summary.lines(true, false);
+    for line in [
+        "  ✓ no read had a duplicate or phantom item: 13 checked, 1 of them final",
+        "  availability  writable 100% of the time at any latency, longest gap 2,000 ms",
+        "  reads         readable 100% of the time at any latency; 0.00% of 12 were stale",
+    ] {
+        assert!(lines.contains(&line.to_owned()), "{lines:#?}");
+    }
 }
 
 #[test]
@@ -147,10 +155,7 @@ fn a_history_with_sessions_gets_their_ticks_or_an_explanation() {
         ];
         let events: Vec<_> =
             events.into_iter().zip(0..).map(|(e, index)| e.at(index, -1)).collect();
-        report(&events, &results(&events, &[]), PlatformKind::Proxy)
-            .0
-            .lines(false, false)
-            .join("\n")
+        report(&events, &results(&events, &[]), PlatformKind::Proxy).0.lines(true, false).join("\n")
     };
     let valid = lines(true);
     for part in [
@@ -188,9 +193,13 @@ fn writes_that_were_not_judged_are_reported_with_the_cause() {
     results.judged.always_writable =
         Some(Writable { judged_count: 2, stalled, ..Writable::default() });
     let (summary, page) = report(&events, &results, PlatformKind::Proxy);
-    let expected = "3 writes during stalls of the machine: 2 cpu-wait, 1 disk-wait";
-    for text in [summary.lines(false, false).join("\n"), page, markdown::render(&summary)] {
-        assert!(text.contains(expected), "{text}");
+    let brief = summary.lines(false, false).join("\n");
+    assert!(!brief.contains("cpu-wait"), "{brief}");
+    for text in [&brief, &page, &markdown::render(&summary)] {
+        assert!(text.contains("3 writes during stalls of the machine"), "{text}");
+    }
+    for text in [summary.lines(true, false).join("\n"), page] {
+        assert!(text.contains("2 cpu-wait, 1 disk-wait"), "{text}");
     }
 }
 
@@ -253,7 +262,7 @@ fn copies_get_a_tick_or_are_in_every_headline_and_unknown_if_required() {
         });
         let results = results_with(cart::check(&events), record);
         let (summary, page) = report(&events, &results, PlatformKind::Proxy);
-        let lines = summary.lines(false, false);
+        let lines = summary.lines(true, false);
         assert!(lines[0].starts_with(verdict), "{lines:#?}");
 
         let is_judged = full_count == 20;
@@ -286,8 +295,7 @@ fn a_loss_is_explained_with_names_and_recorded_facts() {
         report(&events, results, PlatformKind::Proxy).0.diagnosis.stories.remove(0)
     };
     let from_history = "client 3's \"batteries\" in <c> was acknowledged at 2.000 s and never \
-        removed, but no final read has it. Client 4 concurrently added \"milk\", and no later \
-        read shows both writes. Reads always missed it from 5.000 s on.";
+        removed, but no final read has it. Reads always missed it from 5.000 s on.";
     assert_eq!(story(&results).text, from_history);
 
     let dropped = TraceStep {
@@ -348,7 +356,7 @@ fn the_page_shows_faults_anomalies_and_logs() {
         "kill n2, 0.5 to 28.0 s",
         r#"<rect class="anomaly""#,
         "<details open>",
-        "12 reads: missing",
+        "final read: missing",
         r#"href="nodes/n1.log""#,
         env!("CARGO_PKG_VERSION"),
     ] {
@@ -433,6 +441,23 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
             assert_eq!(!summary.diagnosis.stories.is_empty(), is_invalid, "{lines:#?}");
         }
     }
+}
+
+#[test]
+fn page_of_a_set_names_its_checker_its_witnesses_and_its_doubt() {
+    let page = |name: &str| {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../checker/tests/data/jepsen");
+        let checker = Checker::SetFull(cartwheel_checker::set_full::Options::default());
+        let checked = check_file(&data.join(name), Some(checker), &[], |_| {}).expect("results");
+        checked.page().expect("a page")
+    };
+    let unknown = page("set-0015.edn");
+    for part in ["<th>checker</th><td>set-full<", "no element is stable", "stable-count: 0"] {
+        assert!(unknown.contains(part), "{part} is missing in {unknown}");
+    }
+    let lost = "client 0's add 7 (outcome unknown) at 0.001 s; returned by client 1's read of 1 \
+                element at 9.001 s; missed by client 2's read of 0 elements at 9.003 s";
+    assert!(page("edge/info-only.edn").contains(lost));
 }
 
 #[test]
@@ -584,7 +609,7 @@ fn availability_is_reported_by_kind_of_client() {
         events.extend([pinned, event(6).with_strict(true)]);
     }
     let (summary, page) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
-    let text = summary.lines(false, false).join("\n");
+    let text = summary.lines(true, false).join("\n");
     assert!(
         text.contains("100% of the time at any latency (strict 0.00%, pinned 0.00%)"),
         "{text}"
@@ -643,7 +668,7 @@ fn availability_names_the_timeout_and_the_longest_gap() {
     let mut events = events(false);
     events.insert(0, Event { process: Process::harness(), ..Event::nemesis("setup", setup) });
     let (summary, page) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
-    let text = summary.lines(false, false).join("\n");
+    let text = summary.lines(true, false).join("\n");
     assert!(text.contains("writable 100% of the time within 3s, longest gap 2,000 ms"), "{text}");
     assert!(page.contains("writable within 3s") && page.contains("longest write gap"), "{page}");
 }

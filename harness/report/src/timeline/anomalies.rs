@@ -1,6 +1,6 @@
 //! The places of anomalies: the key of each, and the operations that show it.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use cartwheel_checker::EventType;
 use serde::Serialize;
@@ -12,7 +12,9 @@ use super::{entries::Entry, excerpt, format_time, key_name};
 pub(crate) struct Finding {
     pub(crate) class: &'static str,
     pub(crate) anchor: Anchor,
-    pub(crate) proof: Proof,
+    /// The operations that prove it, each by the index of one of its events. The writes of its item
+    /// are shown too.
+    pub(crate) witnesses: Vec<u64>,
     /// What else is known about it, if anything.
     pub(crate) remark: String,
     /// For a register, the positions of the operations in a legal order.
@@ -28,25 +30,8 @@ pub(crate) enum Anchor {
     Invocation(usize),
     /// The operation whose completion has this index.
     Completion(u64),
-    /// The last operation on this key.
+    /// A key as a whole.
     Key(String),
-}
-
-/// The read that shows the anomaly of an item.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Proof {
-    /// The first of the reads that have lacked it ever since.
-    Missing,
-    /// The first of the reads that have returned it ever since, although it was removed.
-    Back,
-    /// The first read that returned it.
-    Returned,
-    /// The read whose invocation has this index.
-    Read(u64),
-    /// The read that lacks it, by the index of either of its events.
-    MissedBy(u64),
-    /// The checker names none.
-    Unknown,
 }
 
 /// An anomaly at its place.
@@ -77,53 +62,42 @@ pub(crate) struct Anomaly {
 /// Finds the places of anomalies in one pass over the operations. It numbers them as `findings`.
 pub(super) struct Locator<'a> {
     findings: &'a [Finding],
-    places: Vec<Place>,
+    /// The operations of each finding.
+    marks: Vec<Vec<Mark>>,
     by_anchor: HashMap<&'a Anchor, Vec<usize>>,
-    by_read: HashMap<u64, Vec<usize>>,
-    /// The anomalies of each key whose write is known, and whose proof depends on all later reads.
-    watched: HashMap<String, Vec<usize>>,
-}
-
-/// The operation that an anomaly is about, and the read that proves it.
-#[derive(Clone, Default)]
-struct Place {
-    subject: Option<Mark>,
-    proof: Option<Mark>,
-    /// The position of the last invocation of a read that showed the write.
-    last_seen: usize,
+    by_witness: HashMap<u64, Vec<usize>>,
 }
 
 /// What is remembered of an operation.
-#[derive(Clone)]
 struct Mark {
     key: String,
     position: usize,
-    completed_at: Option<usize>,
     span: [i64; 2],
-    is_ok: bool,
-    /// `client 3's add 1 × milk (served by n1)`.
+    is_witness: bool,
+    is_removal: bool,
+    /// `client 3's add 1 × milk (served by n1)`, `missed by client 4's read of 2 items`.
     name: String,
 }
 
 impl Finding {
     /// Returns a finding about which only its class and its anchor are known.
     pub(crate) fn new(class: &'static str, anchor: Anchor) -> Self {
-        Self { class, anchor, proof: Proof::Unknown, remark: String::new(), legal_order: None }
+        Self { class, anchor, witnesses: Vec::new(), remark: String::new(), legal_order: None }
     }
 }
 
 impl<'a> Locator<'a> {
     pub(super) fn new(findings: &'a [Finding]) -> Self {
         let mut by_anchor: HashMap<_, Vec<_>> = HashMap::new();
-        let mut by_read: HashMap<_, Vec<_>> = HashMap::new();
+        let mut by_witness: HashMap<_, Vec<_>> = HashMap::new();
         for (number, finding) in findings.iter().enumerate() {
             by_anchor.entry(&finding.anchor).or_default().push(number);
-            if let Proof::Read(index) | Proof::MissedBy(index) = finding.proof {
-                by_read.entry(index).or_default().push(number);
+            for index in &finding.witnesses {
+                by_witness.entry(*index).or_default().push(number);
             }
         }
-        let places = vec![Place::default(); findings.len()];
-        Self { findings, places, by_anchor, by_read, watched: HashMap::new() }
+        let marks = findings.iter().map(|_| Vec::new()).collect();
+        Self { findings, marks, by_anchor, by_witness }
     }
 
     /// Takes the next operation.
@@ -132,95 +106,56 @@ impl<'a> Locator<'a> {
             return;
         }
 
-        let mut anchors =
-            vec![Anchor::Invocation(entry.position), Anchor::Key(entry.content.key.clone())];
-        anchors.extend(entry.completion.as_ref().map(|event| Anchor::Completion(event.index)));
-        for number in anchors.iter().flat_map(|anchor| self.by_anchor.get(anchor)).flatten() {
-            self.places[*number].subject = Some(Mark::of(entry));
-        }
         let events = entry.completion.iter().chain([&entry.invocation]);
-        for number in events.flat_map(|event| self.by_read.get(&event.index)).flatten() {
-            self.places[*number].proof = Some(Mark::of(entry));
+        let witnessed: BTreeSet<_> =
+            events.flat_map(|event| self.by_witness.get(&event.index)).flatten().collect();
+        let items = entry.content.added.iter().chain(&entry.content.removed);
+        let anchors = items.cloned().map(Anchor::Item).chain([Anchor::Invocation(entry.position)]);
+        let mut numbers = witnessed.clone();
+        numbers.extend(anchors.flat_map(|anchor| self.by_anchor.get(&anchor)).flatten());
+        if numbers.is_empty() {
+            return;
         }
 
-        entry.content.added.iter().for_each(|item| self.observe_write(entry, item, false));
-        entry.content.removed.iter().for_each(|item| self.observe_write(entry, item, true));
-        if let Some(returned) = &entry.content.returned {
-            self.observe_read(entry, returned);
+        let returned = entry.content.returned.as_ref().map(HashSet::<&String>::from_iter);
+        for number in numbers {
+            let mut mark = Mark::of(entry, witnessed.contains(number));
+            if let Anchor::Item(item) = &self.findings[*number].anchor {
+                mark.is_removal = entry.content.removed.contains(item);
+                if let Some(items) = &returned {
+                    let verb = if items.contains(item) { "returned by " } else { "missed by " };
+                    mark.name.insert_str(0, verb);
+                }
+            }
+            self.marks[*number].push(mark);
         }
     }
 
     /// Returns the anomalies whose operations were found.
     pub(super) fn into_anomalies(self, has_times: bool) -> Vec<Anomaly> {
-        let placed = self.findings.iter().zip(self.places);
-        placed.filter_map(|(finding, place)| place.describe(finding, has_times)).collect()
-    }
-
-    /// Makes a write the subject of its item's anomalies, unless an acknowledged one already is.
-    fn observe_write(&mut self, write: &Entry, item: &str, is_removal: bool) {
-        for number in self.by_anchor.get(&Anchor::Item(item.to_owned())).into_iter().flatten() {
-            let proof = self.findings[*number].proof;
-            let subject = &mut self.places[*number].subject;
-            if is_removal != (proof == Proof::Back) || subject.as_ref().is_some_and(|it| it.is_ok) {
-                continue;
-            }
-            if subject.is_none() && matches!(proof, Proof::Missing | Proof::Back) {
-                self.watched.entry(write.content.key.clone()).or_default().push(*number);
-            }
-            *subject = Some(Mark::of(write));
-        }
-    }
-
-    fn observe_read(&mut self, read: &Entry, returned: &[String]) {
-        let returned: HashSet<_> = returned.iter().cloned().map(Anchor::Item).collect();
-        for number in returned.iter().flat_map(|item| self.by_anchor.get(item)).flatten() {
-            if self.findings[*number].proof == Proof::Returned {
-                self.places[*number].proof.get_or_insert_with(|| Mark::of(read));
-            }
-        }
-
-        for number in self.watched.get(&read.content.key).into_iter().flatten() {
-            let Finding { anchor, proof, .. } = &self.findings[*number];
-            let place = &mut self.places[*number];
-            let written_at = place.subject.as_ref().and_then(|write| write.completed_at);
-            // Reads arrive as they complete, but count in the order of invocation, as in a story.
-            if written_at.is_none_or(|position| read.position < position.max(place.last_seen)) {
-                continue;
-            }
-            let is_before_proof = place.proof.as_ref().is_none_or(|it| read.position < it.position);
-            if returned.contains(anchor) == (*proof == Proof::Back) {
-                if is_before_proof {
-                    place.proof = Some(Mark::of(read));
-                }
-            } else if !read.is_final() {
-                place.last_seen = read.position;
-                if !is_before_proof {
-                    place.proof = None;
-                }
-            }
-        }
+        let placed = self.findings.iter().zip(self.marks);
+        placed.filter_map(|(finding, marks)| Anomaly::new(finding, marks, has_times)).collect()
     }
 }
 
-impl Place {
-    fn describe(self, finding: &Finding, has_times: bool) -> Option<Anomaly> {
+impl Anomaly {
+    fn new(finding: &Finding, mut marks: Vec<Mark>, has_times: bool) -> Option<Self> {
+        // Another cart may have an addition with the same id.
+        let key = marks.iter().max_by_key(|mark| mark.is_witness)?.key.clone();
+        // A later removal has no bearing on the anomaly.
+        let end = marks.iter().filter(|mark| mark.is_witness).map(|mark| mark.span[1]).max();
+        marks.retain(|mark| mark.key == key && !(mark.is_removal && Some(mark.span[0]) > end));
+        marks.sort_by_key(|mark| mark.position);
+
         let at = |mark: &Mark| format!("{} at {}", mark.name, format_time(mark.span[1], has_times));
-        let mut clauses = Vec::from_iter(self.subject.as_ref().map(at));
-        clauses.extend(self.proof.as_ref().map(at).map(|read| match finding.proof {
-            Proof::Missing => format!("missing since {read}"),
-            Proof::Back => format!("back since {read}"),
-            Proof::Returned => format!("returned by {read}"),
-            Proof::MissedBy(_) => format!("missed by {read}"),
-            Proof::Read(_) | Proof::Unknown => format!("shown by {read}"),
-        }));
+        let mut clauses: Vec<_> = marks.iter().map(at).collect();
         if !finding.remark.is_empty() {
             clauses.push(excerpt(&finding.remark));
         }
 
-        let marks: Vec<_> = self.subject.into_iter().chain(self.proof).collect();
-        let key_name = key_name(&marks.last()?.key);
+        let key_name = key_name(&key);
         let class = finding.class;
-        Some(Anomaly {
+        Some(Self {
             class,
             title: if key_name.is_empty() {
                 class.into()
@@ -229,7 +164,7 @@ impl Place {
             },
             anchor: finding.anchor.clone(),
             is_of_item: matches!(finding.anchor, Anchor::Item(_)),
-            key: marks.last()?.key.clone(),
+            key,
             key_name,
             text: clauses.join("; "),
             from: marks.iter().map(|mark| mark.span[0]).min()?,
@@ -241,19 +176,25 @@ impl Place {
 }
 
 impl Mark {
-    fn of(entry: &Entry) -> Self {
+    fn of(entry: &Entry, is_witness: bool) -> Self {
         let mut name = format!("client {}'s {}", entry.client, excerpt(&entry.content.label));
         if let Some(node) = entry.served_by() {
             name += &format!(" (served by {node})");
         } else if let Some(node) = entry.node() {
             name += &format!(" (sent to {node})");
         }
+        match entry.outcome() {
+            EventType::Ok => {}
+            EventType::Fail => name += " (failed)",
+            EventType::Info | EventType::Invoke => name += " (outcome unknown)",
+        }
+        let key = entry.content.key.clone();
         Self {
-            key: entry.content.key.clone(),
+            key,
             position: entry.position,
-            completed_at: entry.completed_at,
             span: entry.span(),
-            is_ok: entry.outcome() == EventType::Ok,
+            is_witness,
+            is_removal: false,
             name,
         }
     }

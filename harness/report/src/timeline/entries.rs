@@ -26,8 +26,6 @@ pub(super) struct Entry {
     pub(super) client: u64,
     /// The position of the invocation in the history, which identifies the operation.
     pub(super) position: usize,
-    /// The position of the completion; `None` if there is none.
-    pub(super) completed_at: Option<usize>,
     pub(super) invocation: Event,
     pub(super) completion: Option<Event>,
     pub(super) content: Content,
@@ -66,7 +64,7 @@ pub(super) fn scan(history: &History, model: Model, mut visit: impl FnMut(Entry)
             if event.event_type == EventType::Invoke {
                 open.insert(client, (position, event));
             } else if let Some(invocation) = open.remove(&client) {
-                visit(Entry::new(model, client, invocation, Some((position, event))));
+                visit(Entry::new(model, client, invocation, Some(event)));
             }
         }
     }
@@ -77,7 +75,7 @@ pub(super) fn scan(history: &History, model: Model, mut visit: impl FnMut(Entry)
 }
 
 /// Returns the name of a set's element.
-fn element_name(element: &Value) -> String {
+pub(crate) fn element_name(element: &Value) -> String {
     serde_json::to_string(element).unwrap_or_else(|_| element.to_string())
 }
 
@@ -86,9 +84,8 @@ impl Entry {
         model: Model,
         client: u64,
         (position, invocation): (usize, Event),
-        completion: Option<(usize, Event)>,
+        completion: Option<Event>,
     ) -> Self {
-        let (completed_at, completion) = completion.unzip();
         // Jepsen's clients may leave the value out of other completions.
         let result =
             completion.as_ref().filter(|it| it.event_type == EventType::Ok && it.f == "read");
@@ -101,11 +98,11 @@ impl Entry {
         let content =
             content.unwrap_or_else(|| Content::labelled(format!("{} {:#}", event.f, event.value)));
 
-        let mut entry = Self { client, position, completed_at, invocation, completion, content };
+        let mut entry = Self { client, position, invocation, completion, content };
         let flags = [
             ("local ", entry.has_flag(|event| event.local)),
             ("strict ", entry.has_flag(|event| event.strict)),
-            ("final ", entry.is_final()),
+            ("final ", entry.has_flag(|event| event.final_read)),
         ];
         for (word, _) in flags.into_iter().filter(|(_, is_set)| *is_set) {
             entry.content.label.insert_str(0, word);
@@ -122,10 +119,6 @@ impl Entry {
     /// How it ended; `Info` if it never did.
     pub(super) fn outcome(&self) -> EventType {
         self.completion.as_ref().map_or(EventType::Info, |event| event.event_type)
-    }
-
-    pub(super) fn is_final(&self) -> bool {
-        self.has_flag(|event| event.final_read)
     }
 
     /// The node that the client contacted.

@@ -27,8 +27,8 @@ use self::{
     nearest::Focus,
 };
 pub(crate) use self::{
-    anomalies::{Anchor, Anomaly, Finding, Proof},
-    entries::Model,
+    anomalies::{Anchor, Anomaly, Finding},
+    entries::{Model, element_name},
     faults::Fault,
 };
 use cartwheel_campaign::words::seconds;

@@ -30,14 +30,15 @@ fn timeline(dir: &TempDir, events: &[Event], model: Model, findings: &[Finding])
 }
 
 #[test]
-fn loss_reaches_from_its_write_to_the_first_of_the_reads_that_all_lack_it() {
+fn loss_shows_its_write_and_its_witnesses() {
     let reads = [json!([]), json!([7]), json!([]), json!([])].map(|result| ("read", result));
     let events = events([("add", json!(7))].into_iter().chain(reads));
-    let lost = Finding { proof: Proof::Missing, ..Finding::new("lost", Anchor::Item("7".into())) };
+    let lost =
+        Finding { witnesses: vec![6, 7, 8], ..Finding::new("lost", Anchor::Item("7".into())) };
     let dir = tempfile::tempdir().expect("a directory");
     let anomaly = timeline(&dir, &events, Model::Set, &[lost]).anomalies.remove(0);
-    let expected =
-        "client 0's add 7 at 2.000 s; missing since client 0's read of 0 elements at 8.000 s";
+    let expected = "client 0's add 7 at 2.000 s; returned by client 0's read of 1 element at \
+                    6.000 s; missed by client 0's read of 0 elements at 8.000 s";
     assert_eq!(anomaly.text, expected);
     assert_eq!([anomaly.from, anomaly.to], [SECOND_NS, 8 * SECOND_NS]);
 }
@@ -96,19 +97,6 @@ fn jepsens_faults_get_their_nodes_and_links_without_times() {
     assert_eq!([&faults[2]["links"], &faults[3]["links"]], [&json!([]); 2]);
     assert_eq!(Vec::from_iter(&timeline.nodes), ["alpha", "beta", "n1", "n2"]);
     assert_eq!(timeline.time(1), "event 1");
-}
-
-#[test]
-fn miss_that_began_before_the_last_sighting_is_no_proof() {
-    let reads = [json!([]), json!([7]), json!([])].map(|result| ("read", result));
-    let mut events = events([("add", json!(7))].into_iter().chain(reads));
-    // The first read is another client's, and completes after the second.
-    events[3].process = Process::Client(1);
-    events[4].process = Process::Client(1);
-    events[4..7].rotate_left(1);
-    let lost = Finding { proof: Proof::Missing, ..Finding::new("lost", Anchor::Item("7".into())) };
-    let dir = tempfile::tempdir().expect("a directory");
-    assert_eq!(timeline(&dir, &events, Model::Set, &[lost]).anomalies[0].operations, [1, 7]);
 }
 
 #[test]
