@@ -4,6 +4,9 @@
 //! A fallback stores the hint before the search begins. Each preset requires that the process does
 //! its work, that the hint is delivered, that the fault takes effect, and that one path spends all
 //! of their budgets.
+//!
+//! In a second family, each kind of client operation meets each background transfer of its key, at
+//! the transfer's sender or receiver. A response to the one must not count for the other.
 
 use std::sync::LazyLock;
 
@@ -126,10 +129,99 @@ const FAULTS: [(&str, &str, &[&str]); 7] = [
     ("corrupt", "a record is corrupted", &["corrupt: 1"]),
 ];
 
+/// Each operation's name, the kind of its bucket, the write that precedes it, and its task.
+const OPERATIONS: [(&str, &str, &str, &str); 5] = [
+    ("get", "register", "put", "get"),
+    ("put", "register", "put", "put"),
+    ("delete", "register", "put", "delete"),
+    ("add", "cart", "add", "add"),
+    ("cancel", "cart", "add", "cancel c1.1"),
+];
+
+/// A background transfer of the write c1.1, which the client has read before the operation.
+struct Transfer {
+    /// Its part of a preset's name and purpose.
+    name: &'static str,
+    /// The node that coordinates that write and its read.
+    first: &'static str,
+    /// The sender and the receiver, either of which may get the operation.
+    ends: &'static str,
+    /// The lines that start it, and any that require it to do its work.
+    lines: &'static str,
+}
+
+const TRANSFERS: [Transfer; 7] = [
+    Transfer {
+        name: "handoff",
+        first: "n3",
+        ends: "n2 n3",
+        lines: "owners: 2\nfallbacks: 1\nsuspects: n3 n1\nsuspects: n3 n2\nhandoff: 1\n\
+                shows: a hint is delivered",
+    },
+    Transfer {
+        name: "drain",
+        first: "n1",
+        ends: "n1 n2",
+        lines: "fallbacks: 1\ndecree: leave n1, owners n2\ndecree: finish\ndecreed: 1\n\
+                handoff: 2\nshows: a former member is drained",
+    },
+    Transfer {
+        name: "catch-up",
+        first: "n1",
+        ends: "n1 n3",
+        lines: "owners: 2\noutsiders: 1\ndecree: replace n2 by n3, owners n1 n3\n\
+                shows: a new owner has caught up",
+    },
+    Transfer {
+        name: "anti-entropy",
+        first: "n1",
+        ends: "n1 n2",
+        lines: "owners: 2\ntrees: yes\nunreachable: n2\nanti-entropy: 1\n\
+                shows: owners compare trees and repair a difference",
+    },
+    Transfer {
+        name: "barrier",
+        first: "n1",
+        ends: "n1 n2",
+        lines: "owners: 2\ntrees: yes\nunreachable: n2\nbarrier: 1\nshows: a barrier completes",
+    },
+    Transfer {
+        name: "read-repair",
+        first: "n1",
+        ends: "n1 n2",
+        lines: "owners: 2\nunreachable: n2\nbegins-after: c1.1",
+    },
+    Transfer {
+        name: "recovery",
+        first: "n1",
+        ends: "n1 n2",
+        lines: "owners: 2\nr: 1\nfaulty-disks: n1\ncorrupt: 1\nview-bump: 1\nrecover: 2\n\
+                shows: a corrupt record is repaired",
+    },
+];
+
 /// The name and the text of each preset.
 pub(super) static TEXTS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
-    PROCESSES.iter().flat_map(|process| FAULTS.map(|fault| preset(process, fault))).collect()
+    let faults = PROCESSES.iter().flat_map(|process| FAULTS.map(|fault| preset(process, fault)));
+    let requests = TRANSFERS.iter().flat_map(|it| OPERATIONS.map(|op| with_operation(it, op)));
+    faults.chain(requests).collect()
 });
+
+fn with_operation(
+    Transfer { name: transfer, first, ends, lines }: &Transfer,
+    (operation, kind, write, task): (&str, &str, &str, &str),
+) -> (String, String) {
+    let name = format!("{transfer}+{operation}");
+    let warm_up = if lines.contains("begins-after") { "" } else { "begins-after: c1.2\n" };
+    let states = super::declared_states(STATES, &name).unwrap_or_default();
+    let text = format!(
+        "why: A client's `{operation}` meets the {transfer} of its key, at either end.\n\
+         kind: {kind}\n\
+         client: {write} at {first} quorum 1, get at {first} quorum 1, {task} at {ends}\n\
+         {warm_up}{lines}\n{states}\n"
+    );
+    (name, text)
+}
 
 fn preset(process: &Process, (fault, what, of_fault): (&str, &str, &[&str])) -> (String, String) {
     let name = format!("{}+{fault}", process.name);

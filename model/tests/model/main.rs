@@ -3,6 +3,7 @@
 
 mod atomic;
 mod cli;
+mod crossings;
 mod docs;
 mod drawn;
 mod examples;
