@@ -237,6 +237,8 @@ mutants! {
     BarrierIgnoresAcks = "barrier-ignores-acks" of "B1",
     /// A barrier compares sessions but not incarnations, and so misses a restart between two polls.
     BarrierIgnoresRestarts = "barrier-ignores-restarts" of "B1",
+    /// A non-owner forwards a request that it has received by forwarding.
+    ForwardedAgain = "forwarded-again" of "F1",
     /// After a timeout, the forwarder of a register put coordinates it again.
     RecoordinateOnForward = "recoordinate-on-forward" of "F1",
     /// A request that is retried locally after a forwarding timeout may be reported as a definite
@@ -379,6 +381,8 @@ mutants! {
     DeletedBucketIsAwaited = "deleted-bucket-is-awaited" of "L3",
     /// An acceptor forgets its promise and its vote.
     AcceptorForgetsVotes = "acceptor-forgets-votes" of "L3",
+    /// A proposer proposes its own decree, whatever votes the promises report.
+    ProposerIgnoresVotes = "proposer-ignores-votes" of "L3",
     /// A view bump discards the Paxos promises and votes for the next decree.
     BumpForgetsVotes = "bump-forgets-votes" of "L3",
     /// A node with a persisted vote for an undecided decree does not propose it.

@@ -25,6 +25,9 @@ pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -
     line("failure", &failure.to_string());
     if let Kind::Violation(property) = failure.kind {
         line("expected", property.meaning());
+        for (label, text) in property.origin().in_simulator().lines() {
+            line(&label.to_lowercase(), &text);
+        }
     } else {
         line("", failure.kind.meaning());
     }
@@ -95,6 +98,9 @@ fn is_false_claim(kind: Kind) -> bool {
             Property::AcksMatchDisk
                 | Property::ResponsesMatchStorage
                 | Property::HintsAwaitReceipts
+                | Property::RecordsOnlyGrow
+                | Property::InadmissibleInputIsRefused
+                | Property::RequestsAreForwardedOnce
                 | Property::DrainedNodesAreEmpty
                 | Property::BackupsAreComplete
                 | Property::CatchUpIncludesStrictWrites

@@ -10,6 +10,7 @@ mod behaviour;
 pub mod claims;
 mod decrees;
 mod ledger;
+mod origin;
 pub mod panics;
 mod property;
 mod set;
@@ -20,6 +21,7 @@ pub use decrees::{
     Decrees, KnownRow, describe_save, describe_saved, known_rows, lost_knowledge, violated_by,
 };
 pub use ledger::{Copies, EarlierWrites, Ledger, Violation, id_of};
+pub use origin::Origin;
 pub use property::Property;
 pub use set::PropertySet;
 pub use share::Share;

@@ -24,10 +24,15 @@ pub use presets::{PRESETS, Preset, preset_catching};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use world::{Action, Witness, World};
 
-use crate::reduction::Reductions;
+use crate::{property::Origin, reduction::Reductions};
 
 const LINEARIZABLE: &str = "the history is linearizable";
 const SETTLED: &str = "a failed condition settles earlier attempts";
+const COMMUTES: &str = "siblings merge in any order";
+
+/// The name of each property, with the rules that it checks.
+pub const PROPERTIES: [(&str, &str); 3] =
+    [(LINEARIZABLE, "A1 A2 A4 A5"), (SETTLED, "A2"), (COMMUTES, "A1")];
 
 /// The result of checking one preset.
 #[derive(Debug)]
@@ -68,7 +73,13 @@ pub fn check(preset: &'static Preset, config: Config, reductions: Reductions) ->
     let verdict = match violated {
         Some((property, path)) => {
             let trace = trace::narrate(checker.model(), &path.clone().into_actions());
-            Verdict::Violated { property, trace }
+            let rules = PROPERTIES.iter().filter(|(name, _)| *name == property);
+            let rules = rules.flat_map(|(_, rules)| rules.split(' '));
+            let origin = Origin { rules: rules.collect(), files: vec!["src/atomic/world.rs"] };
+            Verdict::Violated {
+                property,
+                trace: format!("{trace}\n\n{origin}").trim_end().to_owned(),
+            }
         }
         None if missing.is_empty() => Verdict::Holds,
         None => Verdict::Vacuous(missing),
@@ -103,7 +114,8 @@ impl Model for AtomicModel {
     fn properties(&self) -> Vec<Property<Self>> {
         let linearizable = Property::always(LINEARIZABLE, |_, world: &World| world.is_linearizable);
         let settled = Property::always(SETTLED, |_, world: &World| !world.settlement.is_violated);
+        let commutes = Property::always(COMMUTES, |_, world: &World| world.merges_commute);
         let witnesses = self.preset.witnesses.iter().copied().map(Witness::property);
-        witnesses.chain([linearizable, settled]).collect()
+        witnesses.chain([linearizable, settled, commutes]).collect()
     }
 }

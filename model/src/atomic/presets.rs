@@ -3,7 +3,7 @@
 use cartwheel_atomic::{Config, Mutant};
 
 use super::{
-    LINEARIZABLE, SETTLED,
+    COMMUTES, LINEARIZABLE, SETTLED,
     spec::Operation::{self, Append, Delete, Lock, Read},
     world::Witness::{self, *},
 };
@@ -207,7 +207,7 @@ impl Preset {
 
     /// Returns the names of the properties that the preset checks.
     pub fn properties(&self) -> impl Iterator<Item = &'static str> {
-        [LINEARIZABLE].into_iter().chain(self.checks_settlement.then_some(SETTLED))
+        [LINEARIZABLE, COMMUTES].into_iter().chain(self.checks_settlement.then_some(SETTLED))
     }
 
     /// Returns the operations of all clients, client by client.

@@ -43,6 +43,12 @@ pub(super) fn narrate(model: &AtomicModel, actions: &[Action]) -> String {
         lines.push(format!("         {reaction}"));
     }
 
+    if !world.merges_commute {
+        return format!(
+            "{}\n\nThe merge of these siblings depends on their order.",
+            lines.join("\n")
+        );
+    }
     let conclusion = if world.is_linearizable {
         "A value that was sent before a failing operation began took effect after it"
     } else {

@@ -26,6 +26,9 @@ pub(super) struct World {
     /// while its client goes on.
     history: Hashed<LinearizabilityTester<usize, Sequential>>,
     pub(super) is_linearizable: bool,
+    /// Whether no merge of siblings has depended on their order, of which the model tries only one.
+    /// A merge compares ballots, so this fails if a ballot has two values.
+    pub(super) merges_commute: bool,
     /// Stays empty unless the preset checks it.
     pub(super) settlement: Settlement,
     /// The witness produced by the last action, if the preset requires it. The next action clears
@@ -121,6 +124,7 @@ impl World {
             unknown_puts_left: model.preset.unknown_puts,
             history: Hashed::new(LinearizabilityTester::default()),
             is_linearizable: true,
+            merges_commute: true,
             settlement: Settlement::default(),
             witness: None,
         }
@@ -222,8 +226,12 @@ impl World {
         match event {
             Event::Begin => Step::Get,
             Event::Found(view) => {
-                let siblings = self.register.siblings(view).cloned();
-                let found = siblings.fold(Record::default(), Record::merge);
+                let siblings = || self.register.siblings(view).cloned();
+                let found = siblings().fold(Record::default(), Record::merge);
+                if self.register.siblings(view).count() > 1 {
+                    let swapped = siblings().reduce(|merged, next| next.merge(merged));
+                    self.merges_commute &= swapped.as_ref() == Some(&found);
+                }
                 let mut computed_from = None;
                 let step = proposer.on_found(found, |old| {
                     computed_from = Some(old.clone());

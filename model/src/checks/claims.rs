@@ -91,6 +91,35 @@ impl World {
         }
     }
 
+    /// Checks the view of the response that completed a strict request (rule L2): a write counts
+    /// only its coordinator's view, and a read no newer one.
+    pub(crate) fn check_last_view(
+        &mut self,
+        at: usize,
+        op: Op,
+        input: Option<&Input>,
+        observer: &mut dyn Observer,
+    ) {
+        let (Some(Input::Message { from, message }), Some(own), true) =
+            (input, self.view_of(at).map(|view| view.id()), self.is_strict(op))
+        else {
+            return;
+        };
+        let theirs = message.view();
+        let counts = match message.content() {
+            Some(Content::WriteHeld { .. } | Content::Receipts(_)) => theirs == own,
+            Some(Content::Copy(_) | Content::CopyDigest(_)) => theirs <= own,
+            Some(_) | None => return,
+        };
+        observer.exercise(Property::QuorumsShareAView.into());
+        if !counts {
+            let node = self.setup.nodes[at];
+            let why =
+                format!("{node} completes {op} in {own} with a response of {from} in {theirs}.");
+            self.ghost.make_mut().violate(Property::QuorumsShareAView, why);
+        }
+    }
+
     /// Whether a node must still hold every write of a key that was ever durable on its disk.
     fn keeps_writes(&self, at: usize, key: &RecordKey) -> bool {
         let mut views = (0..=self.newest_number()).map(|number| self.view(number));

@@ -310,6 +310,7 @@ pub fn write_counterexample(
         let paragraph = "This preset fails on purpose.".split(' ').chain(words);
         writeln!(out, "{}\n", wrap(paragraph, ""))?;
     }
+    write!(out, "{}", found.property.origin().in_model())?;
     writeln!(out, "In the browser: {program} explore {}", scenario_arguments(scenario))?;
     writeln!(out, "                http://127.0.0.1:3000{}", found.address())
 }

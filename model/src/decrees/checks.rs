@@ -11,7 +11,7 @@ use cartwheel_properties::{
 use cartwheel_protocol::{
     Report,
     id::NodeId,
-    membership::{Ballot, Choice, MemberEffect, MemberInput, MemberTimer, PersistentState},
+    membership::{Choice, MemberEffect, MemberInput, MemberTimer, PersistentState},
     view::ViewId,
 };
 
@@ -299,23 +299,20 @@ impl Cluster {
         }
     }
 
-    /// Checks that a majority has durably promised the ballot of an `Accept`. During a change, the
-    /// voters are the members of the old layout.
-    pub(super) fn check_majority(&mut self, proposer: NodeId, after: ViewId, ballot: Ballot) {
-        let view = self.host(proposer).membership.as_ref().and_then(|of| of.view());
-        let voters = view.expect("a proposer has a view").layout().members();
-        let has_promised = |host: &&Host| {
-            let PersistentState { view, promised, .. } = &*host.saved;
-            view.id().epoch() > after.epoch() || *promised >= ballot
-        };
-        let promised = voters.iter().map(|voter| self.host(voter.id)).filter(has_promised).count();
-        let members = voters.len();
-        if promised <= members / 2 {
-            let why = format!(
-                "Accept is sent for {ballot}, but only {promised} of {members} members have that \
-                 promise on disk."
-            );
-            self.ghost.make_mut().violate(Property::BallotsAreMonotonic, why);
+    /// Checks the proposals, votes and decisions of a step against the members' disks.
+    pub(super) fn check_paxos(
+        &mut self,
+        node: NodeId,
+        input: &MemberInput,
+        effects: &[MemberEffect],
+        observer: &mut dyn Observer,
+    ) {
+        let durable = &|node| Some(&*self.host(node).saved);
+        match (claims::MemberStep { node, input, effects, durable }).check() {
+            Ok(exercised) => observer.exercise(exercised),
+            Err(violation) => {
+                self.ghost.make_mut().violate(violation.property, format!("{violation}."));
+            }
         }
     }
 }

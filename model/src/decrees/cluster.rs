@@ -351,7 +351,8 @@ impl Cluster {
         let id = self.setup.nodes[at];
         let Some(membership) = &mut self.hosts[at].make_mut().membership else { return };
         let mut effects = Vec::new();
-        panics::step(id, None, || membership.step(input, &mut effects));
+        panics::step(id, None, || membership.step(input.clone(), &mut effects));
+        self.check_paxos(id, &input, &effects, observer);
         for effect in effects {
             observer.member_effect(id, &effect);
             self.check_effect(at, &effect);
@@ -390,8 +391,7 @@ impl Cluster {
         if matches!(packet.message, MemberMessage::Promise(..) | MemberMessage::Accepted(..)) {
             observer.exercise(Property::AcksMatchDisk.into());
         }
-        if let MemberMessage::Accept(after, ballot, proposal) = &packet.message {
-            self.check_majority(packet.from, *after, *ballot);
+        if let MemberMessage::Accept(after, _, proposal) = &packet.message {
             let differs = |host: &Host| {
                 let save = host.newest_save();
                 let voted = save.accepted.as_ref().filter(|vote| vote.decree != proposal.decree);

@@ -29,6 +29,10 @@ fn every_mutant_is_caught_with_a_trace() {
     for mutant in cartwheel_atomic::Mutant::ALL {
         let (outcome, output) = run_model(&["atomic", "--mutant", mutant.name()]);
         assert_eq!(outcome, Outcome::Holds, "{mutant:?}: {output}");
+        if *mutant == cartwheel_atomic::Mutant::SharedBallots {
+            assert!(output.contains("depends on their order"), "{output}");
+            continue;
+        }
         // The history of this mutant is linearizable.
         let is_unsettled = *mutant == cartwheel_atomic::Mutant::ConditionIgnoresPromise;
         let conclusion = if is_unsettled { "took effect after it" } else { "No order of" };

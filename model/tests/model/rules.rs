@@ -1,14 +1,18 @@
 //! The specification in `docs/reference/rules/` agrees with the code: every rule has its heading, a
-//! story, links to functions that exist, and commands that run its own mutants or a default test.
+//! story, the names of its properties, links to functions that exist, and commands that run its own
+//! mutants or a default test.
 //!
 //! `tests/documentation.rs` checks the links' anchors, and other tests that each mutant is caught.
 
-use std::fs;
+use std::{collections::BTreeSet, fs};
 
-use cartwheel_model::{mutants::Caught, report::rules::RULES};
+use cartwheel_model::{atomic, mutants::Caught, property::Property, report::rules::RULES};
 use cartwheel_protocol::mutants::Mutant;
 
-use crate::docs::{in_repository, read};
+use crate::{
+    docs::{in_repository, read},
+    run_model,
+};
 
 const DIR: &str = "docs/reference/rules";
 
@@ -93,9 +97,38 @@ fn shows_rule(section: &Section<'_>, command: &str) -> bool {
     }
 }
 
+fn all_properties() -> Vec<Property> {
+    [&Property::OF_WORLDS[..], &Property::OF_DECREES, &Property::OF_CLAIMS].concat()
+}
+
+/// Returns the name of each property with each of the rules that it checks.
+fn rules_of_properties() -> Vec<(&'static str, &'static str)> {
+    let mut pairs = Vec::new();
+    for property in all_properties() {
+        pairs.extend(property.origin().rules.into_iter().map(|id| (property.name(), id)));
+    }
+    for (name, rules) in atomic::PROPERTIES {
+        pairs.extend(rules.split(' ').map(|id| (name, id)));
+    }
+    pairs
+}
+
+/// Returns a complaint unless a rule names exactly the properties that check it, or says "none".
+fn check_properties(section: &Section<'_>) -> Option<String> {
+    let of_rule = rules_of_properties().into_iter().filter(|(_, id)| *id == section.id);
+    let mut expected: BTreeSet<String> = of_rule.map(|(name, _)| format!("`{name}`")).collect();
+    if expected.is_empty() {
+        expected.insert("none".to_owned());
+    }
+    let line = section.text.split("\n\n").find_map(|it| it.strip_prefix("**Properties:**"));
+    let line = unwrap_lines(line.unwrap_or_default());
+    let named: BTreeSet<String> = line.trim_end_matches('.').split(", ").map(Into::into).collect();
+    (named != expected).then(|| format!("by origin.rs, its properties are {expected:?}"))
+}
+
 /// Returns what a rule lacks, and what it names that does not exist.
 fn check(section: &Section<'_>) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut complaints = Vec::from_iter(check_properties(section));
     let (prose, code) = section.text.split_once("\n**Code:**").unwrap_or((section.text, ""));
 
     let (statement, story) = prose.split_once("\n**Without it:**").unwrap_or((prose, ""));
@@ -154,12 +187,40 @@ fn every_rule_has_one_heading_with_its_title_and_is_in_the_index() {
 }
 
 #[test]
-fn every_rule_has_a_story_code_and_a_command() {
+fn every_rule_has_a_story_properties_code_and_a_command() {
     let mut complaints = Vec::new();
     for section in read_pages().iter().flat_map(|page| sections(page)) {
         complaints.extend(check(&section).iter().map(|what| format!("{}: {what}", section.id)));
     }
     assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
+}
+
+#[test]
+fn every_property_names_real_rules_and_the_files_that_check_it() {
+    let pages = read_pages();
+    let ids: Vec<_> = pages.iter().flat_map(|page| sections(page)).map(|it| it.id).collect();
+    for (name, id) in rules_of_properties() {
+        assert!(ids.contains(&id), "`{name}` checks {id}, which is no rule");
+    }
+    for property in all_properties().into_iter().filter(|it| *it != Property::NoStepPanics) {
+        let files = property.origin().files;
+        assert!(!files.is_empty(), "add `{property}` to model/properties/src/origin.rs");
+        for file in files {
+            let source = read_source(&format!("model/{file}"));
+            assert!(source.contains(&format!("{property:?}")), "{file} lacks `{property}`");
+        }
+    }
+}
+
+#[test]
+fn a_violation_names_its_rule_and_its_check() {
+    let words = ["check", "lww-loses-a-write"];
+    assert!(run_model(&words).1.contains("\nCheck:    model/src/checks/mod.rs\n"));
+    assert_eq!(
+        Property::ReadsWaitOrDegrade.origin().in_model().to_string(),
+        "Rule:     Q4, Q1 in docs/reference/rules/\n\
+         Check:    model/properties/src/claims/reads.rs\n"
+    );
 }
 
 /// Markdown shows a reference without a definition as plain text, so no link check would notice it.
@@ -179,6 +240,7 @@ fn every_reference_to_a_rule_leads_to_that_rule() {
 #[test]
 fn incomplete_or_outdated_rule_is_found() {
     let rule = "It waits.\n\n**Without it:** n1 fails.\n\n\
+        **Properties:** `acknowledged is durable`,\n`acknowledgements match the disk`.\n\n\
         **Code:** [`Env::acknowledge`](../../../protocol/src/replica/env.rs).\n\
         **Test:** [rules.rs](../../../model/tests/model/rules.rs).\n\n```sh\n\
         cargo run --features mutants -- model check --mutant ack-before-sync\n\
@@ -189,8 +251,12 @@ fn incomplete_or_outdated_rule_is_found() {
     for (right, wrong) in [
         ("It waits.", ""),
         ("n1 fails.", "Something fails."),
+        ("**Properties:**", "**Checks:**"),
+        ("`acknowledged is durable`,", ""),
+        ("is durable`", "is durable`, `limits hold`"),
+        ("is durable`", "is safe`"),
         ("`Env::acknowledge`", "the environment"),
-        ("acknowledge", "acknowledged"),
+        ("::acknowledge", "::acknowledged"),
         ("env.rs", "gone.rs"),
         ("```sh", "```text"),
         ("ack-before-sync", "no-such-mutant"),

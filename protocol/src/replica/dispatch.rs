@@ -285,6 +285,7 @@ impl Concerns<'_> {
         mutant!(ReuseRequestIds, let coordinator = crate::id::Incarnation(0));
         let id = RequestId { coordinator, ..request };
         let caller = Caller { id, reply_to: ReplyTo::peer(from, request) };
+        mutant!(ForwardedAgain, return self.take(env, caller, asked, true));
         self.take(env, caller, asked, false);
     }
 

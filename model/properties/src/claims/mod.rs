@@ -6,6 +6,9 @@
 //! | claim | required condition |
 //! | --- | --- |
 //! | a write or a hint is acknowledged | it is stored, and a fallback will hand it off |
+//! | a record is written | it includes the earlier one, and repeats no known addition |
+//! | an input is served | it is not fenced, the node is a member, and the bucket is open |
+//! | a request is forwarded | it has just come from a client |
 //! | a copy, a new offer or a page of catch-up | it is exactly what is stored |
 //! | a digest is acknowledged, or listed for catch-up | it is that of a stored record |
 //! | a hint is settled for an owner | that owner has acknowledged the stored digest |
@@ -22,15 +25,19 @@
 //! | a digest | it depends on every part of its object |
 //! | the pages of a backup | they hold every record, and count the corrupt ones |
 //! | a promise, a vote, a view for the shards | it is on disk |
+//! | a proposal, a decision | the promises or votes on a majority of disks lead to it |
 
+mod admission;
 mod backup;
 mod digest;
 mod members;
 mod reads;
 mod receipts;
+mod records;
 mod removals;
 mod ring;
 mod step;
+mod votes;
 
 use cartwheel_protocol::{
     Replica,
@@ -47,6 +54,7 @@ pub use self::{
     reads::SloppyReads,
     receipts::HintReceipts,
     step::{Step, includes},
+    votes::MemberStep,
 };
 use crate::{Property, Violation};
 

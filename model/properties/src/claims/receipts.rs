@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
-    Content, Effect, Input, Receipt,
+    Content, Effect, Input, Receipt, SyncToken,
     id::NodeId,
-    key::RecordKey,
+    key::{Key, RecordKey},
     object::Digest,
     record::{Storage, Stored},
     view::{View, ViewId},
@@ -50,6 +50,10 @@ impl HintReceipts {
         }
         let acknowledged = self.note_receipts(input);
         self.note_offers(effects);
+        // The copy may now count towards another quorum, even if the write has changed nothing.
+        if let Some(stored) = stored_write(input, effects) {
+            self.received.retain(|(key, _), _| key.key != *stored);
+        }
 
         let mut has_settled = false;
         for (key, before) in written {
@@ -117,6 +121,21 @@ impl HintReceipts {
             }
         }
     }
+}
+
+/// Returns the key of the write that a step has coordinated or will acknowledge, if any.
+fn stored_write<'a>(input: &'a Input, effects: &[Effect]) -> Option<&'a Key> {
+    let counts = |effect: &Effect| {
+        matches!(effect, Effect::Sync(SyncToken::Acknowledge { .. } | SyncToken::Coordinated(..)))
+    };
+    if !effects.iter().any(counts) {
+        return None;
+    }
+    if let Input::Request { request, .. } = input {
+        return Some(&request.key);
+    }
+    let Input::Message { message, .. } = input else { return None };
+    message.key()
 }
 
 /// Returns the targets of a record. An unreadable one has none.

@@ -14,11 +14,12 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-use super::{records_after, require, ring};
+use super::{admission::forwards, records::coordinated_additions, records_after, require, ring};
 use crate::{
     Property::{
-        AcksMatchDisk, DrainedNodesAreEmpty, NodesAgreeOnPlacement, ReapFloorsAreEnforced,
-        ReapVerdictsMatchDisk, ResponsesMatchStorage,
+        AcksMatchDisk, DrainedNodesAreEmpty, InadmissibleInputIsRefused, NodesAgreeOnPlacement,
+        ReapFloorsAreEnforced, ReapVerdictsMatchDisk, RecordsOnlyGrow, RequestsAreForwardedOnce,
+        ResponsesMatchStorage,
     },
     PropertySet, Violation,
 };
@@ -77,14 +78,26 @@ impl<S: Storage> Step<'_, S> {
             }
         }
         self.check_removal_limits()?;
-        self.written.iter().try_for_each(|(key, before)| self.check_floor(key, before))
+        self.check_admission()?;
+        self.written.iter().try_for_each(|(key, before)| {
+            self.check_floor(key, before)?;
+            self.check_record(key, before)
+        })
     }
 
     /// Returns the properties that the step exercises, because it makes a claim about its records.
     pub fn exercised(&self) -> PropertySet {
         let mut exercised = PropertySet::default();
+        if self.written.iter().any(|(_, before)| matches!(before, Stored::Found(_))) {
+            exercised |= RecordsOnlyGrow;
+        }
+        if self.reason_to_refuse().is_some() {
+            exercised |= InadmissibleInputIsRefused;
+        }
         for effect in self.effects {
-            if let Effect::Send { message, .. } = effect {
+            if forwards(effect) {
+                exercised |= RequestsAreForwardedOnce;
+            } else if let Effect::Send { message, .. } = effect {
                 match message.content() {
                     Some(Content::Write { .. } | Content::Read(_)) => {
                         exercised |= NodesAgreeOnPlacement
@@ -113,7 +126,7 @@ impl<S: Storage> Step<'_, S> {
     }
 
     /// The content of the message that the step handles.
-    fn received(&self) -> Option<Content<'_>> {
+    pub(super) fn received(&self) -> Option<Content<'_>> {
         let Input::Message { message, .. } = self.input else { return None };
         message.content()
     }
@@ -221,7 +234,7 @@ impl<S: Storage> Step<'_, S> {
         })
     }
 
-    fn owns(&self, key: &RecordKey) -> bool {
+    pub(super) fn owns(&self, key: &RecordKey) -> bool {
         let bucket = self.view.bucket(&key.key.bucket);
         bucket.is_some_and(|bucket| self.view.owns(self.node, key.partition, bucket.n))
     }
@@ -472,23 +485,12 @@ impl<S: Storage> Step<'_, S> {
             return Ok(());
         }
         let Stored::Found(record) = self.storage.read(key) else { return Ok(()) };
-        // A merge can return writes that the node coordinated, and then lost in a crash.
-        if matches!(before, Stored::Found(before) if before.own == record.own) {
-            return Ok(());
-        }
-        let before = object_of(before);
-        let is_own = |dot: Dot| record.own.is_some_and(|own| own.actor == dot.actor);
-        for (dot, entry) in record.object.entries() {
-            if let Entry::Addition(added) = entry
-                && is_own(*dot)
-                && !has_seen(&before, *dot)
-            {
-                let is_refused =
-                    self.is_refused(added.add_id) || Some(added.add_id) < oldest_remembered;
-                require(!is_refused, ReapFloorsAreEnforced, || {
-                    format!("{} accepts {}, which is not above its floor", self.node, added.add_id)
-                })?;
-            }
+        for added in coordinated_additions(before, &record) {
+            let is_refused =
+                self.is_refused(added.add_id) || Some(added.add_id) < oldest_remembered;
+            require(!is_refused, ReapFloorsAreEnforced, || {
+                format!("{} accepts {}, which is not above its floor", self.node, added.add_id)
+            })?;
         }
         Ok(())
     }
@@ -526,7 +528,7 @@ pub(super) fn is_corrupt(stored: &Stored) -> bool {
     }
 }
 
-fn has_seen(object: &Object, dot: Dot) -> bool {
+pub(super) fn has_seen(object: &Object, dot: Dot) -> bool {
     let dots = object.seen().dots();
     let at = dots.binary_search_by_key(&dot.actor, |seen| seen.actor);
     at.is_ok_and(|at| dots[at].counter >= dot.counter)

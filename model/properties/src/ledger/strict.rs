@@ -69,7 +69,7 @@ impl Ledger {
     }
 
     /// Whether `object` lacks `effect`, and no later write or reap round can account for that.
-    fn lacks(&self, key: &RecordKey, object: &Object, effect: Effect) -> bool {
+    pub(super) fn lacks(&self, key: &RecordKey, object: &Object, effect: Effect) -> bool {
         let (Effect::Made(entry) | Effect::Removed(entry)) = effect;
         let named = self.named.get(key).into_iter().flat_map(BTreeMap::iter);
         let dots = named.filter(|(_, id)| **id == entry).map(|(dot, _)| *dot);

@@ -109,14 +109,29 @@ fn a_response_counts_only_nodes_that_have_held_the_write() {
     let (bucket, key) = cart();
     let mut ledger = ledger(&bucket, &key);
     ledger.lost_disk(0);
-    ledger.held(NodeId(1), &Stored::Absent, &holding(1, 5));
-    ledger.held(NodeId(1), &Stored::Corrupt, &holding(1, 5));
-    ledger.held(NodeId(2), &Stored::Absent, &holding(2, 6));
+    ledger.held(NodeId(1), &key, &Stored::Absent, &holding(1, 5));
+    ledger.held(NodeId(1), &key, &Stored::Corrupt, &holding(1, 5));
+    ledger.held(NodeId(2), &key, &Stored::Absent, &holding(2, 6));
     let violation = ledger.check_holders(1, &WRITTEN).expect_err("n2 holds another write");
     assert_eq!(violation.property, Property::AcksMatchDisk);
-    ledger.held(NodeId(3), &Stored::Absent, &holding(1, 5));
-    ledger.held(NodeId(3), &holding(1, 5), &Stored::Absent);
+    ledger.held(NodeId(3), &key, &Stored::Absent, &holding(1, 5));
+    ledger.held(NodeId(3), &key, &holding(1, 5), &Stored::Absent);
     assert_eq!(ledger.check_holders(1, &WRITTEN), Ok(()), "n3 has handed it off");
+}
+
+#[test]
+fn a_response_counts_only_nodes_that_have_held_the_removal() {
+    let (bucket, key) = cart();
+    let mut ledger = Ledger::default();
+    ledger.invoked(1, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
+    let object = Object::new().change(&[AddId(5)], None);
+    let removed = Stored::Found(Record { object, ..Record::default() });
+    ledger.held(NodeId(1), &key, &holding(1, 5), &removed);
+    ledger.held(NodeId(2), &key, &Stored::Absent, &holding(1, 5));
+    let violation = ledger.check_holders(1, &WRITTEN).expect_err("n2 has only the addition");
+    assert_eq!(violation.property, Property::AcksMatchDisk);
+    ledger.held(NodeId(2), &key, &holding(1, 5), &removed);
+    assert_eq!(ledger.check_holders(1, &WRITTEN), Ok(()));
 }
 
 #[test]
@@ -169,7 +184,9 @@ fn removal_may_be_acknowledged_after_it_was_reaped_but_not_undone() {
     assert_eq!(ledger.responded(1, &WRITTEN, &On(2)), Ok(()));
     ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
     assert_eq!(ledger.written(&key, &held, &removed, &On(0)), Ok(()));
+    ledger.held(NodeId(1), &key, &held, &removed);
     assert_eq!(ledger.reaped(&key, &removed, [].into_iter()), Ok(()));
+    ledger.held(NodeId(2), &key, &Stored::Absent, &Stored::Found(Record::default()));
     assert_eq!(ledger.check_holders(2, &WRITTEN), Ok(()));
     assert_eq!(ledger.responded(2, &WRITTEN, &On(0)), Ok(()));
     assert_eq!(ledger.quiet(&On(0)), Ok(()));

@@ -130,8 +130,9 @@ impl Checks<'_> {
         }
     }
 
-    /// Checks that a node proposes no new automatic replacement by a node that it suspected when
-    /// the ballot began. A proposal that an earlier vote binds is exempt: it may have been decided.
+    /// Checks that a node proposes a new automatic replacement only if it suspected the old member,
+    /// and not the successor, when the ballot began. A proposal that an earlier vote binds is
+    /// exempt: it may have been decided.
     pub(crate) fn check_successors(&mut self, host: usize, message: &MemberMessage) {
         let MemberMessage::Accept(.., Proposal { decree, is_bound: false }) = message else {
             return;
@@ -141,12 +142,17 @@ impl Checks<'_> {
         let Some(view) = process.membership.view() else { return };
 
         let added = commands.iter().filter(|staged| !view.change().settled.contains(&staged.id));
-        let mut successors = added.filter_map(auto_successor);
-        if let Some(new) =
-            successors.find(|new| self.ghost.processes[host].suspected_at_ballot.contains(new))
+        let suspected = &self.ghost.processes[host].suspected_at_ballot;
+        let mut replacements = added.filter_map(|staged| {
+            let Command::Replace { old, .. } = staged.change.command()? else { return None };
+            Some((*old, auto_successor(staged)?))
+        });
+        if let Some((old, new)) =
+            replacements.find(|(old, new)| suspected.contains(new) || !suspected.contains(old))
         {
             let node = self.hosts[host].id();
-            let why = format!("{node} suspects {new}, and proposes that it replace a member.");
+            let suspects = if suspected.contains(&new) { "the former" } else { "neither" };
+            let why = format!("{node} proposes that {new} replace {old}, and suspects {suspects}.");
             self.report_violation(Property::VanishedSuccessorsEvictNobody, why);
         }
     }

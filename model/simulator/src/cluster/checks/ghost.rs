@@ -30,6 +30,8 @@ pub(crate) struct Ghost {
     pub(crate) min_age_ms: Option<u64>,
     /// The nodes that have ever read a wrong wall clock.
     pub(crate) wrong_clocks: BTreeSet<NodeId>,
+    /// The nodes whose disk was rolled back, and so may lack promises and votes that they sent.
+    pub(crate) rolled_back: BTreeSet<NodeId>,
     pub(crate) ledger: Ledger,
     pub(crate) decrees: Decrees,
     pub(super) listings: Listings,

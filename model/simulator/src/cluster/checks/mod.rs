@@ -232,7 +232,7 @@ impl Checks<'_> {
         let disks = Disks { hosts: self.hosts, must_run: false };
         let mut checked = Ok(());
         for (key, before, after) in self.hosts[host].disk.written() {
-            self.ghost.ledger.held(self.hosts[host].id(), before, after);
+            self.ghost.ledger.held(self.hosts[host].id(), key, before, after);
             checked = checked.and(self.ghost.ledger.written(key, before, after, &disks));
             checked = checked.and_then(|()| self.check_repaired(host, key, before));
         }

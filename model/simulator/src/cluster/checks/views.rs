@@ -1,11 +1,12 @@
 //! Membership checks: the views that shards receive, and the state that members persist and gossip.
 
 use cartwheel_properties::{
-    KnownRow, Property, Violation, describe_save, known_rows, lost_knowledge, violated_by,
+    KnownRow, Property, Violation, claims::MemberStep, describe_save, known_rows, lost_knowledge,
+    violated_by,
 };
 use cartwheel_protocol::{
     id::NodeId,
-    membership::{MemberMessage, PersistentState},
+    membership::{MemberEffect, MemberInput, MemberMessage, PersistentState},
     view::{View, ViewId},
 };
 
@@ -59,6 +60,26 @@ impl Checks<'_> {
             self.ghost
                 .decrees
                 .violate(property, describe_save(self.hosts[host].id(), &before, saved));
+            self.note_decrees();
+        }
+    }
+
+    /// Checks the proposals, votes and decisions of a step against the members' disks.
+    pub(crate) fn check_paxos(
+        &mut self,
+        node: NodeId,
+        input: &MemberInput,
+        effects: &[MemberEffect],
+    ) {
+        if self.ghost.skips_claims {
+            return;
+        }
+        let durable = &|node| {
+            let host = self.host_of(node).filter(|_| !self.ghost.rolled_back.contains(&node))?;
+            self.hosts[host].disk.durable_saved()
+        };
+        if let Err(violation) = (MemberStep { node, input, effects, durable }).check() {
+            self.ghost.decrees.violate(violation.property, format!("{violation}."));
             self.note_decrees();
         }
     }

@@ -230,6 +230,7 @@ impl Cluster {
         let Some(copy) = at.copy.take() else { return false };
         if is_behind || copy.progress() >= at.disk.progress() {
             at.disk = *copy;
+            self.ghost.rolled_back.insert(at.id());
             self.ghost.ledger.lost_disk(at.zone);
             self.trace_entry(host, || "its disk is rolled back".to_owned());
         }

@@ -183,22 +183,22 @@ impl Io for ControlIo<'_> {
         cluster.checks().note_ballot(host, &input);
 
         let node = cluster.hosts[host].id();
-        let traced = cluster.member_trace.is_some().then(|| input.clone());
         cluster.observer.inspect(|observe| observe(Observed::MemberInput(&input)));
         let at = &mut cluster.hosts[host];
         let membership = &mut at.process.as_mut().expect("a process outlives a call").membership;
         // The driver's buffer may still hold effects, which must not count twice.
         let mut new = MemberEffects::new();
-        panics::step(node, None, || membership.step(input, &mut new));
+        panics::step(node, None, || membership.step(input.clone(), &mut new));
         if is_message {
             for row in membership.rows().filter(|row| row.node != node && row.run.start > 0) {
                 at.disk.record_progress(row.node, row.run, cluster.now_us);
             }
         }
 
-        if let Some(input) = traced {
+        if cluster.member_trace.is_some() {
             cluster.trace_member_step(host, &input, &new);
         }
+        cluster.checks().check_paxos(node, &input, &new);
         if let Some(behaviour) = &mut cluster.behaviour {
             new.iter().for_each(|effect| behaviour.member_effect(node, effect));
             behaviour.end_step(cluster.now_us);
