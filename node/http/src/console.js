@@ -46,7 +46,7 @@ const story = { ...watch("carts", "ann"), diverged: null };
 const storage = openStorage();
 /** The history of the charts, oldest first. */
 const samples = [];
-/** The id of each addition that may have taken effect, by its cart and product. */
+/** The ids of failed additions that may have taken effect, by their cart and product. */
 const unconfirmedIds = new Map();
 /** The time of the last response by the server's clock. An addition's id must be close to it. */
 let serverMs = Date.now();
@@ -501,6 +501,10 @@ function narrate(left, right) {
       ". Follow the four steps to make them diverge and merge, as in the Dynamo paper."] };
   }
   if (!copies.every(copy => copy.is_owner && hasBoth(copy))) {
+    if (cutOffNodes().length) {
+      return { text: [html("b", {}, `Not merged yet. Cut off: ${cutOffNodes().join(", ")}. `),
+        "No hint can reach or leave a node that is cut off. Press Heal all."] };
+    }
     return { text: [html("b", {}, "Merging… "), "Connected nodes hand off their hints."] };
   }
   const merged = joinClocks(story.diverged.map(entries => ({ clock: entries })));
@@ -685,13 +689,15 @@ async function getFromAllSides(path, field) {
   return { status: 200, body: { ...good[0].body, [field]: [...byName.values()], unread } };
 }
 
-/** Sends a change, and shows its effect or its error. Returns whether it succeeded. */
+/** Sends a change, and shows its effect or its error. Returns the status, or 0 if there is none. */
 async function control(path, value, method = "PUT", node = null) {
   const headers = { "content-type": "application/json", ...via(node) };
   const signal = AbortSignal.timeout(CHANGE_TIMEOUT_MS);
   let problem = "";
+  let status = 0;
   try {
     const response = await send(path, { method, headers, signal, body: JSON.stringify(value) });
+    status = response.status;
     // The nodes describe an error in JSON, and `cartwheel dev` in plain text.
     if (!response.ok) {
       problem = isJson(response) ? (await response.json()).error : await response.text();
@@ -703,18 +709,23 @@ async function control(path, value, method = "PUT", node = null) {
   byId("problem").hidden = !problem;
   byId("problem").textContent = problem;
   updateDev().then(() => Promise.all([updateStory(), updateLookup()]));
-  return !problem;
+  return status;
 }
 
-/** Adds one piece. After a failure, the same addition has the same id, and so counts once. */
+/**
+ * Adds one piece, and returns whether that succeeded. Each call has an id of its own, except that
+ * it repeats an addition whose outcome is unknown, which thus counts once.
+ */
 async function addItem({ bucket, key }, sku, node) {
   const path = `/v1/carts/${encodeURIComponent(key)}/items?${new URLSearchParams({ bucket })}`;
   const addition = `${path} ${sku}`;
-  const id = unconfirmedIds.get(addition) ?? newAddId();
-  unconfirmedIds.set(addition, id);
-  const isAdded = await control(path, { sku, add_id: id }, "POST", node);
-  if (isAdded) unconfirmedIds.delete(addition);
-  return isAdded;
+  const unconfirmed = unconfirmedIds.get(addition) ?? [];
+  unconfirmedIds.set(addition, unconfirmed);
+  const id = unconfirmed.pop() ?? newAddId();
+  const status = await control(path, { sku, add_id: id }, "POST", node);
+  // Even after a 503, an earlier attempt with this id may have taken effect.
+  if (status === 0 || status >= 500) unconfirmed.push(id);
+  return status >= 200 && status < 300;
 }
 
 /** Returns a version 7 UUID. `crypto.randomUUID` would need HTTPS. */

@@ -251,6 +251,30 @@ async function storyComparesNeitherSilentSidesNorEarlierRuns() {
   await see("Follow the four steps");
 }
 
+async function storyNamesTheCutOffNodeThatDelaysAMerge() {
+  const [owner] = await ownersOf("ann");
+  await divergeInASplit();
+  await inject(owner, "cut-off");
+  await press("Heal the network");
+  await narration.getByText(`Cut off: ${owner}.`).waitFor();
+  await healAll();
+  await see("Merged, and nothing was lost.");
+}
+
+async function doubleClickInTheStoryAddsTwoPieces() {
+  const released = Promise.withResolvers();
+  let requests = 0;
+  await page.route("**/items?bucket=carts", async route => {
+    requests += 1;
+    if (requests === 2) released.resolve(null);
+    await released.promise;
+    await route.continue({ url: `${url}/v1/carts/twice/items` });
+  }, { times: 2 });
+  await button("Add milk on the left").dblclick();
+  await lookUp("twice");
+  await page.locator("#copies").getByText("2 × milk").first().waitFor();
+}
+
 async function longClocksFitAPhone() {
   await page.route("**/copies/carts/ann", async route => {
     const json = await (await route.fetch()).json();
@@ -373,6 +397,8 @@ try {
     unansweredRequestsTimeOutAndTheirDataLooksStale,
     cutOffNodesAnswerButAreNotConnected,
     storyComparesNeitherSilentSidesNorEarlierRuns,
+    storyNamesTheCutOffNodeThatDelaysAMerge,
+    doubleClickInTheStoryAddsTwoPieces,
     longClocksFitAPhone,
     mergeIsNotClaimedWithoutOwners,
     storyStartsAgainInANewCluster,
