@@ -165,7 +165,7 @@ def notice(query):
 
 def warning(view):
     if view.degraded:
-        return f'<p role="alert">{DEGRADED if view.contents else UNREADABLE}</p>'
+        return f'<p id="degraded" role="alert">{DEGRADED if view.contents else UNREADABLE}</p>'
     if view.lines or view.pending or view.unconfirmed:
         return ""
     return '<p class="hint">Your cart is empty.</p>'
@@ -176,9 +176,10 @@ def product(visitor, sku, chosen_size):
     options = "".join(f"<option{' selected' * (size == chosen_size)}>{size}" for size in sizes)
     controls = options and f'<select name="size" aria-label="Size of {name}">{options}</select>'
     controls += f'<button class="primary" aria-label="Add {name}">Add to cart</button>'
-    return f"""<article>
+    add = addition(visitor, f"/add#{sku}", controls, sku=sku)
+    return f"""<article id="{sku}">
       <svg class="{sku}" viewBox="0 0 64 64" aria-hidden="true"><path d="{drawing}"/></svg>
-      <h3>{name} <span>{money(cents)}</span></h3>{addition(visitor, "/add", controls, sku=sku)}
+      <h3>{name} <span>{money(cents)}</span></h3>{add}
     </article>"""
 
 
@@ -246,11 +247,13 @@ def row(visitor, line):
     # A removal names ids that this page shows, so it spares whatever is added later. An addition of
     # several pieces, or a setting, is another client's, and can only be removed with its line.
     plain = [each for each in line["additions"] if not each["setting"]]
-    piece = max((each["add_id"] for each in plain if each["quantity"] == 1), default="")
-    fewer = form(visitor, "/remove#cart", button("One fewer", "−", piece), ids=piece)
-    all_ids = " ".join(line["add_ids"])
-    remove = form(visitor, "/remove#cart", button("Remove", "Remove"), ids=all_ids)
+    pieces = sorted((each["add_id"] for each in plain if each["quantity"] == 1), reverse=True)
     fields = fields_to_add(line)
+    # The script finds the line's queued changes by `fields`, and gives each click one of `pieces`.
+    one = {"ids": pieces[0] if pieces else "", "pieces": " ".join(pieces)}
+    fewer = form(visitor, "/remove#cart", button("One fewer", "−", pieces), **one, **fields)
+    all_ids = " ".join(line["add_ids"])
+    remove = form(visitor, "/remove#cart", button("Remove", "Remove"), ids=all_ids, **fields)
     more = addition(visitor, "/add#cart", button("One more", "+", fields), **fields)
 
     key = sha256(to_json([line["sku"], line.get("attributes")]).encode()).hexdigest()

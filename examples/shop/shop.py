@@ -29,6 +29,9 @@ MAX_FORM_BYTES = 100_000
 # cart and may never change, so it gets the most that browsers allow.
 GUEST_DAYS = 400
 LOGIN_DAYS = 30
+# All programs on a host share its cookies, whatever their ports.
+COOKIE_PREFIX = "corner-shop-"
+SESSION_COOKIE = f"{COOKIE_PREFIX}session"
 # How many cookies one response deletes, so that it fits in nginx's default 4 KiB of headers.
 MAX_DELETED_COOKIES = 8
 HTML = {"Content-Type": "text/html; charset=utf-8"}
@@ -85,7 +88,8 @@ def cookie_name(identity):
     Requests that overlap can create several identities. One that is in use has a name of its own,
     so that a late response cannot replace it. Unused guests have nothing to lose, and share a name.
     """
-    return "visitor" if "is_unused" in identity else f"visitor-{identity['cart']}"
+    name = f"{COOKIE_PREFIX}visitor"
+    return name if "is_unused" in identity else f"{name}-{identity['cart']}"
 
 
 class Visitor:
@@ -97,10 +101,10 @@ class Visitor:
             return not each["user"], "is_unused" in each, each["cart"] != form_cart, each["cart"]
 
         self.client = client
-        saved = [decode(text) for name, text in cookies.items() if name.startswith("visitor")]
+        saved = [decode(text) for name, text in cookies.items() if "visitor" in name]
         self.identities = list({cookie_name(each): each for each in saved}.values())
         self.switch_to(min(self.identities, key=rank, default=None) or self.new_guest())
-        self.cart.session = cookies.get("session")
+        self.cart.session = cookies.get(SESSION_COOKIE)
 
     def new_guest(self):
         return self.new_identity(user=None, cart=f"guest-{secrets.token_hex(16)}", is_unused=True)
@@ -134,7 +138,7 @@ class Visitor:
         cookies = {cookie_name(each): encode(each) for each in self.identities}
         # The session of an unused cart must not replace that of another.
         if "is_unused" not in self.identity:
-            cookies["session"] = self.cart.session
+            cookies[SESSION_COOKIE] = self.cart.session
         return cookies
 
     def show(self, path, query):
@@ -185,8 +189,8 @@ class Visitor:
         sku, size = form["sku"], form.get("size")
         if size not in (page.CATALOGUE[sku].sizes or [None]):
             raise ValueError(f"no such size: {size}")
-        # A repeated form has the same nonce, and so the same id. See page.js.
-        add_id = derive_id(int(form["time"]), form["nonce"], sku, size)
+        # page.js gives each click an id. Without it, a repeated form has the same nonce and id.
+        add_id = form.get("add_id") or derive_id(int(form["time"]), form["nonce"], sku, size)
         self.identity.pop("is_unused", None)
         self.cart.add(sku, 1, size and {"size": size}, add_id)
         # Repeating an addition that was removed succeeds, but does not bring it back.
@@ -268,7 +272,8 @@ class Handler(BaseHTTPRequestHandler):
         try:
             form = self.read_form()
             visitor = Visitor(self.server.client, self.cookies(), form.get("cart"))
-            if not (self.is_same_origin() and visitor.accepts(form.get("cart", ""))):
+            is_ours = self.is_same_origin() and self.cookies()
+            if not (is_ours and visitor.accepts(form.get("cart", ""))):
                 # Another site's form must not get new cookies.
                 return self.respond(303, {"Location": "/?notice=outdated"})
             location = "/" + (ACTIONS[self.path](visitor, form) or "")
@@ -300,20 +305,23 @@ class Handler(BaseHTTPRequestHandler):
     def is_same_origin(self):
         """Guards against cross-site request forgery.
 
-        Browsers send Sec-Fetch-Site only over HTTPS and to localhost. Elsewhere, another site's
-        form is known by its lack of our SameSite cookies.
+        Browsers send Sec-Fetch-Site only over HTTPS and to localhost. Elsewhere the form's Origin
+        must match Host, which a proxy therefore has to pass on unchanged.
         """
-        site = self.headers.get("Sec-Fetch-Site", "same-origin")
-        return site == "same-origin" and bool(self.cookies())
+        if site := self.headers["Sec-Fetch-Site"]:
+            return site == "same-origin"
+        origin, host = self.headers["Origin"], self.headers["Host"]
+        if origin and origin.partition("://")[2] != host:
+            self.log_error("refused a form whose Origin %r does not match Host %r", origin, host)
+            return False
+        return True
 
-    def signed_cookies(self):
-        """Returns the shop's cookies in the request. Other programs on its host may have more."""
-        pairs = re.findall(r"([^\s;=]+)=([^;]*)", self.headers.get("Cookie", ""))
-        return {name: text for name, text in pairs if re.fullmatch(r"session|visitor[\w-]*", name)}
+    def all_cookies(self):
+        return dict(re.findall(r"([^\s;=]+)=([^;]*)", self.headers.get("Cookie", "")))
 
     def cookies(self):
         """Returns the request's cookies that have a valid signature."""
-        pairs = self.signed_cookies().items()
+        pairs = self.all_cookies().items()
         return {name: text for name, signed in pairs if (text := verify(name, signed))}
 
     def respond(self, status, headers, visitor=None, html=""):
@@ -336,8 +344,10 @@ class Handler(BaseHTTPRequestHandler):
             # Resending an unchanged cookie could undo what an overlapping request has saved.
             if text != received.get(name):
                 self.send_cookie(name, sign(name, text), days)
-        # Valid cookies go first, so that a logout never waits for those that do not verify.
-        obsolete = [name for name in received | self.signed_cookies() if name not in kept]
+        # A cookie is ours if it has our signature or our prefix. The valid ones go first, so that a
+        # logout never waits for the others.
+        prefixed = [name for name in self.all_cookies() if name.startswith(COOKIE_PREFIX)]
+        obsolete = [name for name in received | dict.fromkeys(prefixed) if name not in kept]
         for name in obsolete[:MAX_DELETED_COOKIES]:
             self.send_cookie(name, "", days=0)
 

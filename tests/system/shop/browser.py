@@ -4,8 +4,8 @@ import re
 from html import unescape
 from http.cookiejar import CookieJar
 from urllib.error import HTTPError
-from urllib.parse import urlencode, urljoin
-from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
+from urllib.parse import urlencode, urljoin, urlsplit
+from urllib.request import HTTPCookieProcessor, ProxyHandler, Request, build_opener
 
 
 class Browser:
@@ -20,8 +20,10 @@ class Browser:
     def open(self, path, form=None):
         """Loads a page, with POST if there is a form, and returns the status."""
         data = form and urlencode(form).encode()
+        headers = {"Origin": f"http://{urlsplit(self.url).netloc}"} if form else {}
+        request = Request(urljoin(self.url, path), data, headers)
         try:
-            response = self.opener.open(urljoin(self.url, path), data, timeout=120)
+            response = self.opener.open(request, timeout=120)
         except HTTPError as error:
             response = error
         with response:
@@ -31,7 +33,7 @@ class Browser:
 
     def forms(self, action, containing=""):
         """Returns the hidden fields of each matching form."""
-        forms = re.findall(f'action="{action}(?:#cart)?">(.*?)</form>', self.html, re.DOTALL)
+        forms = re.findall(f'action="{action}(?:#[a-z]+)?">(.*?)</form>', self.html, re.DOTALL)
         fields = re.compile(r'"hidden" name="(\w+)" value="(.*?)"')
         return [
             {name: unescape(value) for name, value in fields.findall(form)}

@@ -834,6 +834,19 @@ class Shop(Case):
                 self.add("tea")
             self.assertEqual(len(self.browser.cookies), 2)
 
+    def test_login_of_the_released_shop_carries_over(self):
+        [cookie] = self.browser.cookies
+        self.browser.cookies.clear()
+        identity = {"user": self.user, "cart": self.account.name, "csrf": "0" * 32}
+        cookie.name = "visitor-0123456789abcdef"
+        cookie.value = shop.sign(cookie.name, shop.encode(identity))
+        self.browser.cookies.set_cookie(cookie)
+        self.browser.open("/")
+        self.add("tea")
+        self.assertEqual(stored(self.account), {"tea": 1})
+        self.browser.submit("/logout")
+        self.assertNotIn(self.user, self.browser.html)
+
     def test_failed_checkout_is_finished_in_the_background(self):
         self.log_in()
         self.add("tea")
@@ -946,7 +959,8 @@ class Shop(Case):
             visitor.cart.session = "A" * MAX_SESSION_CHARACTERS
             return ""
 
-        invalid = "".join(f"; visitor-guest-{n:032}=invalid" for n in range(100))
+        names = [shop.cookie_name({"cart": f"guest-{n:032}"}) for n in range(100)]
+        invalid = "".join(f"; {name}=invalid" for name in names)
         with (
             patch.object(shop.Visitor, "show", fill),
             socket.create_connection(self.server.server_address) as link,
@@ -960,7 +974,7 @@ class Shop(Case):
 
     def test_cookie_of_a_guest_outlasts_a_login_and_is_sent_only_when_it_changes(self):
         def days_left():
-            [cookie] = [each for each in self.browser.cookies if each.name.startswith("visitor")]
+            [cookie] = [each for each in self.browser.cookies if "visitor" in each.name]
             return round((cookie.expires - now_ms() / 1000) / 86_400)
 
         self.assertEqual(days_left(), 400)
@@ -1005,6 +1019,7 @@ class Shop(Case):
             ("/add", {"sku": "<b>gold"}),
             ("/add", {"size": "<b>"}),
             ("/add", {"time": now_ms() + DAY_MS}),
+            ("/add", {"add_id": "<b>"}),
             ("/remove", {"ids": "<b>"}),
         ]:
             self.browser.open("/")

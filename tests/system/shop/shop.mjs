@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
@@ -47,7 +48,9 @@ async function eventually(check) {
   }
 }
 
-const browser = await chromium.launch({ executablePath });
+// Browsers treat these names like any other site on plain HTTP, and unlike localhost.
+const args = ["--no-proxy-server", "--host-resolver-rules=MAP *.corner.test 127.0.0.1"];
+const browser = await chromium.launch({ executablePath, args });
 const page = await openPage({ viewport: { width: 1060, height: 660 } });
 const context = page.context();
 
@@ -100,13 +103,23 @@ async function hammer(name, times, tab) {
   await saved(tab);
 }
 
+/** Presses all these buttons before the shop gets the first change. */
+async function changeAtOnce(names, tab) {
+  const released = Promise.withResolvers();
+  const hold = route => released.promise.then(() => route.continue());
+  await tab.route("**/{add,remove}", hold, { times: 1 });
+  for (const name of names) await button(name, tab).click();
+  released.resolve();
+  await saved(tab);
+}
+
 async function add(product, size) {
   if (size) await page.getByLabel(`Size of ${product}`).selectOption(size);
   await change(`Add ${product}`);
 }
 
-async function logIn(tab = page) {
-  await tab.getByLabel("Name").fill(user);
+async function logIn(tab = page, name = user) {
+  await tab.getByLabel("Name").fill(name);
   await press("Log in", tab);
 }
 
@@ -163,7 +176,7 @@ function settles() {
 /** Reloads until the store has the lines by itself, without the help of the session. */
 async function settlesOn(expected) {
   await settles();
-  await context.clearCookies({ name: "session" });
+  await context.clearCookies({ name: "corner-shop-session" });
   await page.goto(shop);
   await shows(expected);
 }
@@ -225,7 +238,7 @@ await shows({ "Linen shirt (M)": 1, "Oat milk": 3 });
 await picture("guest");
 
 step("another site's form, or one with a forged cookie, changes nothing");
-const visitor = (await context.cookies()).find(cookie => cookie.name.startsWith("visitor"));
+const visitor = (await context.cookies()).find(cookie => cookie.name.includes("visitor"));
 const cookie = `${visitor.name}=${visitor.value}`;
 for (const headers of [{ cookie: `${cookie}0` }, { cookie, "sec-fetch-site": "same-site" }]) {
   const body = new URLSearchParams({ ...form, sku: "tea" });
@@ -327,6 +340,124 @@ await shows({ "Green tea": 1, "Oat milk": 1 }, /^$/, slow);
 for (const each of [tablet, fast, newcomer]) await each.context().close();
 
 const PHONE = { viewport: { width: 390, height: 800 }, isMobile: true, hasTouch: true };
+const [FEWER, MORE] = ["One fewer Green tea", "One more Green tea"];
+
+/** Logs in on a phone, and returns its tab and another device's client of the cart. */
+async function openAccount(name, skus) {
+  const device = new Cart(phone.client, `user-${name}`);
+  for (const sku of skus) await device.add(sku);
+  const tab = await openPage(PHONE);
+  await tab.goto(shop);
+  await logIn(tab, name);
+  return [tab, device];
+}
+
+function decorationOf(name, tab) {
+  const heading = tab.locator("#lines li[inert] h3", { hasText: name });
+  return heading.evaluate(element => getComputedStyle(element).textDecorationLine);
+}
+
+async function queuedClicksEachTakeAPieceOfTheirOwn() {
+  const [tab] = await openAccount("queued", ["tea"]);
+  await shows({ "Green tea": 1 }, /^$/, tab);
+  await changeAtOnce([FEWER, MORE, FEWER], tab);
+  await shows({}, /^$/, tab);
+  await change("Add Green tea", tab);
+  await shows({ "Green tea": 1 }, /^$/, tab);
+  await changeAtOnce(["Add Oat milk", "Add Green tea", FEWER, FEWER, FEWER, MORE], tab);
+  await shows({ "Green tea": 1, "Oat milk": 1 }, /^$/, tab);
+}
+
+async function removalTakesOnlyWhatThePageShowedOrQueued() {
+  const [tab, device] = await openAccount("unseen", ["tea"]);
+  await shows({ "Green tea": 1 }, /^$/, tab);
+  await device.add("tea", 2);
+  await changeAtOnce(["Add Oat milk", MORE, "Remove Green tea"], tab);
+  await shows({ "Green tea": 2, "Oat milk": 1 }, /^$/, tab);
+}
+
+async function lineThatAnotherDeviceRemovedKeepsItsPlace() {
+  const [tab, device] = await openAccount("moved", ["milk", "tea"]);
+  await shows({ "Oat milk": 1, "Green tea": 1 }, /^$/, tab);
+  const milk = (await device.read()).items.find(line => line.sku === "milk");
+  await device.change({ remove: milk.add_ids });
+  await hammer(MORE, 2, tab);
+  await shows({ "Green tea": 3 }, /^$/, tab);
+}
+
+async function lineThatADegradedReadLacksIsNotCrossedOut() {
+  const [tab] = await openAccount("outage", ["milk", "tea", "tea", "tea"]);
+  await settles();
+  await shows({ "Oat milk": 1, "Green tea": 3 }, /^$/, tab);
+  await change("Remove Oat milk", tab);
+  const isDegraded = await tab.getByText(incomplete).count();
+  assert.equal(await decorationOf("Oat milk", tab), isDegraded ? "none" : "line-through");
+  await settles();
+
+  const owners = await ownersOf("user-outage");
+  for (const name of owners) await put(`faults/${name}`, "kill");
+  await changeAtOnce([FEWER, FEWER], tab);
+  const decoration = await decorationOf("Green tea", tab);
+  await picture("lacking", tab);
+  for (const name of owners) await put(`faults/${name}`, "heal");
+  await settles();
+  assert.equal(decoration, "none");
+  await shows({ "Green tea": 1 }, /^$/, tab);
+}
+
+async function siblingHostOnPlainHttpCannotLogAVisitorIn() {
+  const url = shop.replace("127.0.0.1", "shop.corner.test");
+  const sibling = createServer((_request, response) => {
+    response.setHeader("content-type", "text/html");
+    response.end(`<form method="post" action="${url}/login"><input name="user" value="other">
+      <input name="cart" value="guest-"><button>Go</button></form>`);
+  });
+  await once(sibling.listen(0, "127.0.0.1"), "listening");
+  const tab = await openPage();
+  await tab.goto(url);
+  await change("Add Green tea", tab);
+  for (const host of ["blog.corner.test", "shop.corner.test"]) {
+    await tab.goto(`http://${host}:${sibling.address().port}`);
+    await press("Go", tab);
+    assert.match(await tab.locator("footer").innerText(), /out of date/);
+  }
+  await logIn(tab, "herself");
+  await tab.getByText("Hello, herself").waitFor();
+  await shows({ "Green tea": 1 }, /^$/, tab);
+}
+
+async function cookiesOfOtherProgramsStay() {
+  const tab = await openPage();
+  const names = ["session", "visitor", "visitor_id"];
+  await tab.context().addCookies(names.map(name => ({ name, value: "theirs", url: shop })));
+  await tab.goto(shop);
+  await change("Add Green tea", tab);
+  const theirs = (await tab.context().cookies()).filter(each => each.value === "theirs");
+  assert.deepEqual(theirs.map(each => each.name).sort(), names);
+}
+
+async function additionWithoutJavaScriptReturnsToItsProduct() {
+  const tab = await openPage({ ...PHONE, javaScriptEnabled: false });
+  await tab.goto(shop);
+  await press("Add Oat milk", tab);
+  const { y } = await button("Add Oat milk", tab).boundingBox();
+  assert(y >= 0 && y < PHONE.viewport.height, `the button is at ${y}`);
+}
+
+for (const test of [
+  queuedClicksEachTakeAPieceOfTheirOwn,
+  removalTakesOnlyWhatThePageShowedOrQueued,
+  lineThatAnotherDeviceRemovedKeepsItsPlace,
+  lineThatADegradedReadLacksIsNotCrossedOut,
+  siblingHostOnPlainHttpCannotLogAVisitorIn,
+  cookiesOfOtherProgramsStay,
+  additionWithoutJavaScriptReturnsToItsProduct,
+]) {
+  step(test.name);
+  await test();
+  for (const each of browser.contexts()) await each.close();
+}
+
 for (const [screen, options] of [["wide", {}], ["narrow", PHONE]]) {
   step(`each quick click counts once, and for its own button, on a ${screen} screen`);
   const tab = await openPage(options);

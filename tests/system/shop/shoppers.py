@@ -1,8 +1,9 @@
 """Several shoppers log in, edit, check out and log out while nodes are killed.
 
 After healing, every acknowledged addition that nobody removed must count exactly once, in its
-account's cart or in one of its orders. Where nginx is installed, it runs with its default settings
-before the shop and before each node, where it decodes paths and sends errors of its own.
+account's cart or in one of its orders. Where nginx is installed, it runs before the shop, as the
+tutorial says, and with its defaults before each node, where it decodes paths and sends errors of
+its own.
 
 Arguments: the port of `cartwheel dev`, and a seed, which fixes the choices but not the timing.
 """
@@ -91,11 +92,11 @@ def free_ports(number):
             return ports
 
 
-def start_nginx(stack, program, upstreams):
+def start_nginx(stack, program, upstreams, directives=""):
     """Starts a proxy for each URL, and returns the proxies' URLs."""
     ports = free_ports(len(upstreams))
     servers = [
-        f"server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass {url}/; }} }}"
+        f"server {{ listen 127.0.0.1:{port}; location / {{ {directives} proxy_pass {url}/; }} }}"
         for port, url in zip(ports, upstreams)
     ]
     kinds = "client_body proxy fastcgi uwsgi scgi".split()
@@ -123,7 +124,8 @@ def start_shop(stack):
         stack.enter_context(running(command, stdout=log, stderr=log))
     eventually(lambda: socket.create_connection(("127.0.0.1", port)).close())
     url = f"http://127.0.0.1:{port}"
-    return start_nginx(stack, nginx, [url])[0] if nginx else url
+    pass_host = "proxy_set_header Host $http_host;"
+    return start_nginx(stack, nginx, [url], pass_host)[0] if nginx else url
 
 
 def copy_of(add_id):
