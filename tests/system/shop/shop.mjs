@@ -398,6 +398,7 @@ async function lineThatADegradedReadLacksIsNotCrossedOut() {
   for (const name of owners) await put(`faults/${name}`, "kill");
   await changeAtOnce([FEWER, FEWER], tab);
   const decoration = await decorationOf("Green tea", tab);
+  assert(await tab.locator("#lines").getByText("€19.50").isHidden(), "the price is out of date");
   await picture("lacking", tab);
   for (const name of owners) await put(`faults/${name}`, "heal");
   await settles();
