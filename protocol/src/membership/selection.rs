@@ -236,6 +236,10 @@ impl<'a> Selector<'a> {
                 selection.trial = Some(next);
                 Disposition::Next
             }
+            // An amendment is tried first, so a node's replacement can overtake its new address.
+            Err(_) if matches!(command, Command::Address(..)) && is_moot(before, command) => {
+                Disposition::Done
+            }
             Err(why) => Disposition::Refused(why),
         }
     }

@@ -26,7 +26,7 @@ impl Routes {
     ) -> Result<(), ConnectError> {
         let addresses = self.seed_addresses();
         let mut dials = Vec::new();
-        for address in addresses.iter().cloned() {
+        for address in addresses.clone() {
             let routes = self.clone();
             let task = tokio::spawn(async move { routes.dial_seed(&address).await });
             dials.push(task.map(|ended| ended.expect("a dial does not panic")).shared());
