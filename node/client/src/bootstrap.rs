@@ -42,9 +42,9 @@ pub struct BootstrapOptions {
     /// Whether to succeed if the node already belongs to a cluster, once that has
     /// [`NewCluster::min_members`] members. Its settings may differ, and a minority may be down.
     pub if_needed: bool,
-    /// With `if_needed`, how long a node without a cluster must respond before it is asked to
-    /// bootstrap one. If it is the rebuilt seed of a running cluster, a member dials it meanwhile,
-    /// and it refuses. This does not count towards `timeout`. Defaults to 7 s.
+    /// With `if_needed`, how long a node without a cluster, and each of its seeds, must respond
+    /// before it bootstraps one. If any is a rebuilt seed of a running cluster, a member dials it
+    /// meanwhile, and the node refuses. One such wait is added to `timeout`. Defaults to 7 s.
     pub caller_wait: Duration,
     /// How long to wait for three members before settling for [`NewCluster::min_members`], from the
     /// node's first response. The spread depends on the zones of the first members. Defaults to 0.
@@ -167,7 +167,7 @@ async fn request(
         let kind = if awaits_callers {
             Kind::Client { origin: None }
         } else {
-            Kind::Bootstrap { id, cluster }
+            Kind::Bootstrap { id, cluster, caller_wait }
         };
         let hello = Hello { kind, cluster: None, formats: how.formats };
         match dial(&address, &hello, how.tls.as_ref(), how.connect, attempt_timeout).await {

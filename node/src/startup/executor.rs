@@ -170,7 +170,7 @@ fn caller(hello: Hello) -> Caller {
         Kind::Probe { address, wants_contacts } => {
             Caller::Prober { address, is_survey: wants_contacts }
         }
-        Kind::Bootstrap { id, cluster } => Caller::Init { id, cluster },
+        Kind::Bootstrap { id, cluster, caller_wait } => Caller::Init { id, cluster, caller_wait },
         Kind::Client { .. } => Caller::Client,
     }
 }

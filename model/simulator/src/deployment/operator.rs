@@ -1,5 +1,7 @@
 //! The operator of a deployment, who applies its steps and ends its faults.
 
+use std::time::Duration;
+
 use cartwheel_driver::startup::{BoundStore, Caller};
 use cartwheel_protocol::{
     id::{Incarnation, NodeId},
@@ -178,7 +180,7 @@ impl Deployment {
             ..NewCluster::default()
         };
         let id = BootstrapId(self.random(machine).bits());
-        self.call(machine, Caller::Init { id, cluster });
+        self.call(machine, Caller::Init { id, cluster, caller_wait: Duration::ZERO });
     }
 
     /// Damages a store that has served, unless it is damaged already.

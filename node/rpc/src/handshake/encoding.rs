@@ -1,5 +1,7 @@
 //! Encoding of the handshake's frames, by hand: it is the same in all builds.
 
+use std::time::Duration;
+
 use cartwheel_protocol::{
     id::{ClusterId, Incarnation, NodeId},
     membership::{
@@ -60,8 +62,11 @@ impl Hello {
         write_text(&mut bytes, address, MAX_ADDRESS);
         bytes.push(runs.len() as u8);
         runs.iter().for_each(|run| write_run(&mut bytes, run));
-        if let Kind::Bootstrap { cluster, .. } = &self.kind {
+        if let Kind::Bootstrap { cluster, caller_wait, .. } = &self.kind {
             write_value(&mut bytes, cluster);
+            if !caller_wait.is_zero() {
+                write_value(&mut bytes, caller_wait);
+            }
         }
         bytes
     }
@@ -82,7 +87,11 @@ impl Hello {
             PEER => Kind::Peer { node, address, past },
             IDENTITY_QUERY => Kind::IdentityQuery { node, address, past },
             CLIENT => Kind::Client { origin: (!address.is_empty()).then_some(address) },
-            BOOTSTRAP => Kind::Bootstrap { id: BootstrapId(node.0), cluster: rest.value()? },
+            BOOTSTRAP => Kind::Bootstrap {
+                id: BootstrapId(node.0),
+                cluster: rest.value()?,
+                caller_wait: if rest.0.is_empty() { Duration::ZERO } else { rest.value()? },
+            },
             PROBE => Kind::Probe { address, wants_contacts: node.0 != 0 },
             _ => return Err(Malformed("it is neither of a peer nor of a client")),
         };

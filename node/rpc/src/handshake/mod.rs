@@ -19,6 +19,7 @@
 //! count (eight bytes each, big-endian). Peers compare runs to detect a store that was rolled back
 //! or cloned. In a probe, the node field is 1 if it asks for contacts, and 0 otherwise. In a
 //! bootstrap request it is the request's id, and the [`NewCluster`] follows the runs, in postcard.
+//! So does its wait for callers, unless that is zero.
 //!
 //! Trailing bytes are ignored, so that later versions can add fields. A proxy can identify the
 //! dialler with [`first_frame`] and [`Hello::decode`].
@@ -95,6 +96,8 @@ pub enum Kind {
         id: BootstrapId,
         /// The settings of the cluster.
         cluster: NewCluster,
+        /// How long each seed must have been waiting, so that a member could have dialled it.
+        caller_wait: Duration,
     },
     /// A node without a cluster that asks which one its peer belongs to. The connection is closed
     /// after the response.

@@ -37,7 +37,8 @@ fn hellos() -> [Hello; 6] {
 
 fn bootstrap(buckets: Vec<Bucket>) -> Hello {
     let cluster = NewCluster { spread: Some(Spread::Zone), buckets, ..NewCluster::default() };
-    Hello { kind: Kind::Bootstrap { id: BootstrapId(5), cluster }, cluster: None, formats: FORMATS }
+    let kind = Kind::Bootstrap { id: BootstrapId(5), cluster, caller_wait: Duration::ZERO };
+    Hello { kind, cluster: None, formats: FORMATS }
 }
 
 fn waiting(contacts: Vec<String>) -> HelloResponse {
@@ -96,6 +97,16 @@ fn both_frames_round_trip_and_no_prefix_is_taken() {
         assert_eq!(HelloResponse::decode(&bytes).as_ref(), Ok(&response));
         assert!((0..bytes.len()).all(|len| HelloResponse::decode(&bytes[..len]).is_err()));
     }
+}
+
+#[test]
+fn wait_of_a_bootstrap_request_is_a_trailing_field() {
+    let without = bootstrap(Vec::new());
+    let mut with = without.clone();
+    let Kind::Bootstrap { caller_wait, .. } = &mut with.kind else { unreachable!() };
+    *caller_wait = Duration::from_secs(7);
+    assert!(with.encode().starts_with(&without.encode()));
+    assert_eq!(Hello::decode(&with.encode()), Ok(with));
 }
 
 #[test]

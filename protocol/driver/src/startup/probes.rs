@@ -6,7 +6,11 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
 };
 
-use cartwheel_protocol::{id::ClusterId, membership::bootstrap::WaitingNode, ring::Member};
+use cartwheel_protocol::{
+    id::{ClusterId, NodeId},
+    membership::bootstrap::WaitingNode,
+    ring::Member,
+};
 
 use super::{Advice, Answer, Roster};
 
@@ -181,6 +185,14 @@ impl Probes {
         self.0.iter().filter_map(|(_, result)| {
             let ProbeResult::Waiting(node) = result else { return None };
             Some(&**node)
+        })
+    }
+
+    /// Returns the ids of the other seeds that wait for a cluster.
+    pub(super) fn waiting_seeds(&self) -> impl Iterator<Item = NodeId> {
+        self.0.iter().filter_map(|(target, result)| {
+            let ProbeResult::Waiting(node) = result else { return None };
+            (target.source == Source::Seed).then_some(node.member.id)
         })
     }
 

@@ -187,6 +187,8 @@ pub enum Caller {
         id: BootstrapId,
         /// The settings of the cluster.
         cluster: NewCluster,
+        /// How long each seed must have been waiting, so that a member could have dialled it.
+        caller_wait: Duration,
     },
     /// Any other client.
     Client,

@@ -258,13 +258,36 @@ fn only_a_node_that_is_no_successor_takes_up_init() {
         node.step(Input::Begin);
         node.hear(Answer::Silent(String::new()));
         let cluster = NewCluster { despite_silence: true, ..NewCluster::default() };
-        node.step(Input::Call { call: 1, caller: Caller::Init { id: BootstrapId(1), cluster } });
+        let caller = Caller::Init { id: BootstrapId(1), cluster, caller_wait: Duration::ZERO };
+        node.step(Input::Call { call: 1, caller });
         let effect = node.hear(Answer::Silent(String::new()));
         assert_eq!(
             matches!(effect, Effect::Begin(Task::Ask { .. })),
             pinned.is_none(),
             "{effect:?}"
         );
+    }
+}
+
+#[test]
+fn init_waits_until_members_could_have_dialled_a_late_seed() {
+    let me = first_layout::tests::waiting(1, None);
+    let mut seed = first_layout::tests::waiting(2, None);
+    seed.member.address = SEED.into();
+    let mut node = Node::new(replaceable(), StoreState::Empty { me, pinned: None });
+    node.step(Input::Begin);
+    node.hear(Answer::Silent(String::new()));
+
+    // The seed first responds at 60 s. Each request has a round of probes, and then a survey.
+    for (now_s, is_allowed) in [(60, false), (66, false), (67, true)] {
+        node.now = Duration::from_secs(now_s);
+        let cluster = NewCluster::default();
+        let caller_wait = Duration::from_secs(7);
+        let caller = Caller::Init { id: BootstrapId(1), cluster, caller_wait };
+        node.step(Input::Call { call: now_s, caller });
+        node.hear(Answer::Waits(Box::new(seed.clone())));
+        let effect = node.hear(Answer::Waits(Box::new(seed.clone())));
+        assert_eq!(matches!(effect, Effect::Begin(Task::Plan(_))), is_allowed, "at {now_s} s");
     }
 }
 
