@@ -55,7 +55,7 @@ use super::{
     refusals::Sender,
     responses::{Counted, Responses},
     slow_readers,
-    uploads::{LongRequest, Uploads},
+    uploads::{LongRequest, MAX_PAUSE, Uploads},
 };
 use crate::{shard::Reply, sync::lend};
 
@@ -74,7 +74,7 @@ pub(super) async fn serve<S: NodeService>(
         stages,
         service,
         barrier_pace: Pace::default(),
-        upload: parking_lot::Mutex::default(),
+        upload: LongRequest::default(),
         is_distrusted: AtomicBool::new(false),
         is_closing: AtomicBool::new(false),
     };
@@ -103,6 +103,7 @@ pub(super) async fn serve<S: NodeService>(
         () = watchdog.evicted(|| Some(memory)) => {
             tracing::debug!("a client reads its responses too slowly and is disconnected");
         }
+        never = link.upload.discard_when_stalled(MAX_PAUSE) => never,
     }
 }
 
@@ -150,7 +151,7 @@ struct ClientLink<S> {
     stages: watch::Receiver<Stage>,
     service: Arc<S>,
     barrier_pace: Pace,
-    upload: parking_lot::Mutex<LongRequest>,
+    upload: LongRequest,
     /// Whether the caller's certificate is refused by now, and with it every new call.
     is_distrusted: AtomicBool,
     /// Whether the connection ends once all responses are written.
@@ -274,11 +275,11 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
         if !self.caller.is_operator() {
             return Err(RequestError::Forbidden);
         }
-        self.upload.lock().receive(offset as usize, &part.0, self.service.memory())
+        self.upload.receive(offset as usize, &part.0, self.service.memory())
     }
 
     async fn request_uploaded(self, context: Context) -> Result<EncodedResponse, RequestError> {
-        let request = self.upload.lock().take();
+        let request = self.upload.take();
         self.request(context, request).boxed().await
     }
 

@@ -4,6 +4,7 @@
 use std::{
     io,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::BytesMut;
@@ -15,7 +16,9 @@ use cartwheel_rpc::{
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 use metrics::counter;
+use parking_lot::Mutex;
 use tarpc::{ClientMessage, Response};
+use tokio::{sync::Notify, time::timeout};
 use tokio_util::codec::{Decoder, Encoder, Framed};
 
 use super::{responses::Counted, slow_readers::Watched};
@@ -23,6 +26,8 @@ use crate::load::memory::{Memory, Part, Reservation};
 
 /// The capacity of a new read buffer.
 const BUFFER_BYTES: usize = 8 << 10;
+/// The longest wait for the next part of a long request, which suffices on the slowest link.
+pub(super) const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 type Message = ClientMessage<ClientApiRequest>;
 
@@ -64,17 +69,18 @@ enum State {
     },
 }
 
-/// What has arrived of a request that is longer than a frame.
+/// A request that is longer than a frame, while its parts arrive.
 #[derive(Default)]
 pub(super) struct LongRequest {
-    bytes: Vec<u8>,
-    _counted: Option<Reservation>,
+    /// What has arrived, with its memory.
+    arrived: Mutex<Option<(Vec<u8>, Reservation)>>,
+    progress: Notify,
 }
 
 impl LongRequest {
     /// Stores a part, in place of everything from `offset` on.
     pub(super) fn receive(
-        &mut self,
+        &self,
         offset: usize,
         part: &[u8],
         memory: &Memory,
@@ -86,13 +92,24 @@ impl LongRequest {
         }
         bytes.truncate(offset);
         bytes.extend_from_slice(part);
-        *self = Self { _counted: Some(memory.hold(Part::Frames, bytes.len())), bytes };
+        let counted = memory.hold(Part::Frames, bytes.len());
+        *self.arrived.lock() = Some((bytes, counted));
+        self.progress.notify_one();
         Ok(())
     }
 
     /// Returns the request, and leaves nothing.
-    pub(super) fn take(&mut self) -> Bytes {
-        Bytes(std::mem::take(self).bytes)
+    pub(super) fn take(&self) -> Bytes {
+        Bytes(self.arrived.lock().take().map(|(bytes, _)| bytes).unwrap_or_default())
+    }
+
+    /// Discards the request whenever no part has arrived for `max_pause`.
+    pub(super) async fn discard_when_stalled(&self, max_pause: Duration) -> ! {
+        loop {
+            self.progress.notified().await;
+            while timeout(max_pause, self.progress.notified()).await.is_ok() {}
+            self.take();
+        }
     }
 }
 
@@ -197,12 +214,13 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
+    use crate::server::scripted::until;
 
     #[test]
     fn long_request_replaces_an_abandoned_one_and_has_no_gaps() {
         let memory = Memory::new(1 << 20, 0);
         let counted = || memory.part(Part::Frames).in_use();
-        let mut request = LongRequest::default();
+        let request = LongRequest::default();
         for (offset, part) in [(0, "abandoned"), (0, "two "), (4, "parts")] {
             request.receive(offset, part.as_bytes(), &memory).expect("it leaves no gap");
         }
@@ -211,5 +229,20 @@ mod tests {
         assert_eq!(counted(), 0);
 
         assert_matches!(request.receive(1, b"gap", &memory), Err(RequestError::Undecodable(_)));
+    }
+
+    #[tokio::test]
+    async fn stalled_long_request_is_discarded() {
+        let memory = Memory::new(1 << 20, 0);
+        let counted = || memory.part(Part::Frames).in_use();
+        let request = LongRequest::default();
+        request.receive(0, b"two ", &memory).expect("it leaves no gap");
+        assert!(request.discard_when_stalled(MAX_PAUSE).now_or_never().is_none());
+        request.receive(4, b"parts", &memory).expect("the first part is kept");
+
+        tokio::select! {
+            never = request.discard_when_stalled(Duration::ZERO) => never,
+            () = until("the request is discarded", || counted() == 0) => {}
+        }
     }
 }
