@@ -81,6 +81,21 @@ fn availability_is_not_judged_if_a_line_is_lost() {
 }
 
 #[test]
+fn campaign_that_has_lost_any_line_is_unknown() {
+    let mut lines: Vec<_> = CARTS.lines().map(str::to_owned).collect();
+    let read = lines.iter().rposition(|line| line.contains(r#"[{"add_id":"0"#));
+    let read = &mut lines[read.expect("a read that returns an item")];
+    *read = read.replacen(r#""add_id":"0"#, r#""add_id":"phantom-0"#, 1);
+    assert_eq!(results(lines.join("\n"), &[])["valid?"], false);
+
+    let nemesis = lines.iter().position(|line| line.contains(r#""process":"nemesis""#));
+    for lost in [0, nemesis.expect("an event of the nemesis")] {
+        let found = results([&lines[..lost], &lines[lost + 1..]].concat().join("\n"), &[]);
+        assert_eq!(found["valid?"], "unknown", "without line {lost}: {found}");
+    }
+}
+
+#[test]
 fn shifted_times_are_called_so() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (seconds, shift) in [(59, None), (244, Some(243))] {

@@ -33,6 +33,8 @@ use crate::{
 const SETUP: &str = "setup";
 /// The event whose value is an [`Ending`].
 const END: &str = "end";
+/// Why nothing follows from the events of a campaign's history that skips an index.
+const LOST_EVENT: &str = "the history has lost an event";
 /// Why a monitor has no verdict.
 const NOT_EXERCISED: &str = "no request exercised it";
 
@@ -131,6 +133,9 @@ pub struct Record {
     pub monitors: Vec<Monitored>,
     /// Why the history is malformed or incomplete.
     pub error: Option<String>,
+    /// Whether a campaign's history skips an index. The lost event may have been the one that
+    /// proves an anomaly, or the one that excuses it.
+    pub has_lost_event: bool,
 }
 
 /// The overall verdict on a history, and the findings behind it.
@@ -339,8 +344,13 @@ impl Record {
         mut events: impl Iterator<Item = Result<E, ReadError>>,
     ) -> Result<Self, String> {
         let first = events.next().transpose().map_err(|error| error.to_string())?;
-        let Some(setup) = first.and_then(|event| parse::<Setup>(event.borrow(), SETUP)) else {
-            return Ok(Self::default());
+        let Some(first) = first else { return Ok(Self::default()) };
+        let Some(setup) = parse::<Setup>(first.borrow(), SETUP) else {
+            // Only an end event shows that a history without its beginning is a campaign's.
+            let is_end = |event: E| parse::<Ending>(event.borrow(), END).is_some();
+            let has_lost_event =
+                first.borrow().index > 0 && events.map_while(Result::ok).any(is_end);
+            return Ok(Self { has_lost_event, ..Self::default() });
         };
         let setup = setup?;
 
@@ -381,20 +391,20 @@ impl Record {
             *found = Writable { after_overload: found.after_overload, ..Writable::unjudged(why) };
         }
 
-        // The lost event may have been an acknowledgement, or the fault that excuses a failure.
         let mut write_gap = gaps.map(Gaps::judge);
         if has_lost_event {
-            let why = "the history has lost an event";
-            writable = writable.map(|_| Writable::unjudged(why));
-            write_gap.iter_mut().for_each(|found| found.doubt(why));
+            writable = writable.map(|_| Writable::unjudged(LOST_EVENT));
+            write_gap.iter_mut().for_each(|found| found.doubt(LOST_EVENT));
         }
 
         // A stall is recorded only when it is over, so an incomplete history may lack an excuse.
         Ok(match unreadable.map_or(ending, |error| Err(error.to_string())) {
-            Ok(ending) => Self { setup, ending, writable, write_gap, ..Self::default() },
+            Ok(ending) => {
+                Self { setup, ending, writable, write_gap, has_lost_event, ..Self::default() }
+            }
             Err(error) => {
                 let writable = writable.map(|_| Writable::unjudged("the history is incomplete"));
-                Self { setup, writable, write_gap, ..Self::malformed(error) }
+                Self { setup, writable, write_gap, has_lost_event, ..Self::malformed(error) }
             }
         })
     }
@@ -413,7 +423,11 @@ impl<C: Check> Judged<C> {
         let needs_availability = record.setup.require.contains(&Required::Availability);
         let always_writable =
             if needs_availability { Some(record.availability()) } else { record.writable };
-        let Record { setup, mut ending, mut monitors, error: malformed, .. } = record;
+        let Record { setup, mut ending, mut monitors, error: malformed, has_lost_event, .. } =
+            record;
+        if has_lost_event {
+            ending.missing_evidence.insert(0, LOST_EVENT.to_owned());
+        }
         if check.has_refused_carts() {
             monitors.clear();
         }
@@ -454,11 +468,16 @@ impl<C: Check> Judged<C> {
         if setup.require.contains(&Required::Copies) && ending.copies_not_judged().is_some() {
             verdict = verdict.and(Verdict::Unknown);
         }
+        verdict = verdict.and(write_gap.as_ref().map_or(Verdict::Valid, |gap| gap.valid));
+        verdict = monitors.iter().map(Monitored::verdict).fold(verdict, Verdict::and);
+        if has_lost_event {
+            verdict = Verdict::Unknown;
+        }
+
+        // What the harness has observed does not depend on the other events.
         verdict = verdict.and(Verdict::from_bool(ending.violation.is_none()));
         verdict = verdict.and(Verdict::from_bool(!ending.audit.iter().any(Audit::has_violation)));
         verdict = verdict.and(ending.sla.as_ref().map_or(Verdict::Valid, |sla| sla.valid));
-        verdict = verdict.and(write_gap.as_ref().map_or(Verdict::Valid, |gap| gap.valid));
-        verdict = monitors.iter().map(Monitored::verdict).fold(verdict, Verdict::and);
 
         *check.conclusion_mut().0 = verdict;
         Self { check, always_writable, write_gap, monitors, ending, require: setup.require }
