@@ -150,7 +150,7 @@ pub(crate) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         let violation = match lost.count() as u64 {
             0 => format!("strict reads missed {missed}"),
             lost if lost == check.stale_strict_count => {
-                "strict reads missed the lost additions, and no others".to_owned()
+                "strict reads missed the same lost additions".to_owned()
             }
             lost => {
                 format!("strict reads missed {missed}, including {} of the lost", thousands(lost))

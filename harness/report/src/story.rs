@@ -1,7 +1,7 @@
 //! Stories: anomalies explained with the names of clients, products and nodes instead of ids.
 //!
 //! A story shows the witnesses that the checker has named, the writes of the item, the faults that
-//! were active between the first and the last of these, and the nodes' key traces. It names no
+//! were active between the first and the last witness, and the nodes' key traces. It names no
 //! cause.
 
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ struct Evidence<'a> {
     /// Empty if the anomaly concerns no addition.
     add_id: &'a str,
     operations: Vec<&'a Operation>,
-    /// The faults that were active from the first of the operations to the last witness.
+    /// The faults that were active from the first witness to the last.
     faults: Vec<&'a Fault>,
 }
 
@@ -194,7 +194,8 @@ impl<'a> Evidence<'a> {
                 || (evidence.is_written_by(it) && it.invoked.index < last.index)
         };
         let operations: Vec<_> = on_cart().filter(is_evidence).collect();
-        let first_ns = operations[0].invoked.time_ns;
+        let first = on_cart().find(is_witness).expect("there is a last witness");
+        let first_ns = first.invoked.time_ns;
         evidence.faults = sources.faults.between(first_ns, last.time_ns).collect();
         evidence.operations = operations;
         evidence
@@ -251,7 +252,7 @@ impl<'a> Evidence<'a> {
                 format!("{item} was acknowledged{promised} {fate}")
             }
             Class::Phantom => {
-                let fate = "which no client had added with that id and quantity.";
+                let fate = "which no client had yet added with that id and quantity.";
                 format!("{read} returned \"{}\" in {}, {fate}", self.sku(proof), self.cart)
             }
             Class::Duplicated => format!("{item} appeared twice in {read}."),
@@ -317,7 +318,7 @@ impl<'a> Evidence<'a> {
             (false, true) => "removed it",
             (false, false) => "tried to remove it",
         };
-        format!("client {} {deed}{}", operation.client, at(operation.invoked.time_ns))
+        format!("client {} {deed}{}", operation.client, at(operation.completed.time_ns))
     }
 
     /// Returns a step for each operation.

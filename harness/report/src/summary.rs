@@ -486,10 +486,7 @@ fn cutovers(Cutovers { count, near_write_count }: Cutovers) -> Row {
 
 /// Reports how many additions the nodes merged into shared changes.
 fn shared(count: u64) -> Row {
-    (
-        "hot keys",
-        format!("{} shared a write with others to the same cart", counted(count, "addition")),
-    )
+    ("hot keys", format!("{} in batches with others to the same cart", counted(count, "addition")))
 }
 
 /// Formats counts by name: `3 kill, 2 pause`.

@@ -18,7 +18,8 @@ pub(crate) struct Addition {
     pub(crate) failed_attempts: u32,
     /// The number of in-flight cancellations of this addition.
     pub(crate) open_cancels: u32,
-    /// The number of the last read that returned this addition.
+    /// The numbers of the first and the last read that returned this addition.
+    pub(crate) first_returned_in: u32,
     pub(crate) returned_in: u32,
     /// When the first attempt was invoked.
     pub(crate) attempted: Moment,
@@ -80,6 +81,7 @@ impl Addition {
             attempts: 0,
             failed_attempts: 0,
             open_cancels: 0,
+            first_returned_in: 0,
             returned_in: 0,
             attempted: Moment::NEVER,
             acknowledged: Moment::NEVER,

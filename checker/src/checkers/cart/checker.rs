@@ -235,11 +235,10 @@ impl CartChecker {
         let failed = &mut cart.failed_final_reads;
         let failures = failed.len();
         failed.retain(|other| (other.node, other.local) != (node, local));
-        if failed.len() < failures {
-            cart.retries.push(pending.invoked);
-        }
         if event.event_type != EventType::Ok {
             failed.push(FinalRead { node, local, strict, down_since: event.down_since });
+        } else if failed.len() < failures {
+            cart.retries.push(pending.invoked);
         }
     }
 

@@ -338,7 +338,7 @@ fn witnesses(checker: &CartChecker, cart: &Cart, found: &Finding) -> Vec<u64> {
                 moments.extend(cart.retries.iter().chain([&found.read]));
             }
         }
-        Class::Denied => moments.push(checker.invocation(state.returned_in)),
+        Class::Denied => moments.push(checker.invocation(state.first_returned_in)),
         Class::Phantom
         | Class::Duplicated
         | Class::StaleStrict

@@ -252,7 +252,9 @@ impl Cart {
         }
 
         state.returned_in = read.number;
-        state.returned = true;
+        if !std::mem::replace(&mut state.returned, true) {
+            state.first_returned_in = read.number;
+        }
         state.in_final_read |= read.final_read;
 
         let unknown = state.attempts == 0 || state.content != content;

@@ -30,7 +30,7 @@ pub(crate) struct Cart {
     pub(crate) deferred: Vec<DeferredMiss>,
     /// The final reads that failed and have not been retried successfully.
     pub(crate) failed_final_reads: Vec<FinalRead>,
-    /// The invocations of the retries of failed final reads.
+    /// The invocations of the successful retries of failed final reads.
     pub(crate) retries: Vec<Moment>,
     /// For each addition that a strict read has resurrected, the invocation of the first such read.
     pub(crate) strict_resurrections: BTreeMap<u32, Moment>,
