@@ -197,7 +197,8 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     }
     let played = batch.seeds.start..summary.left.as_ref().map_or(batch.seeds.end, |it| it.start);
     if !played.is_empty() {
-        say(&format!("  repeat   {}", args.batch_command(&played)));
+        let must_cover = if args.must_cover { " --must-cover" } else { "" };
+        say(&format!("  repeat   {}{must_cover}", args.batch_command(&played)));
     }
     let left = summary.left.as_ref().filter(|_| args.seeds.is_some());
     left.inspect(|left| say(&args.continuation(left)));
@@ -410,6 +411,8 @@ fn table(summary: &Summary) -> String {
             count => format!("  promise  no acknowledged write was lost: {count} checked"),
         });
     }
+
+    lines.extend(summary.shares.unjudged().map(|share| format!("  unjudged {share}")));
 
     let injected: Vec<_> = faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
     let injected = if injected.is_empty() { "none".to_owned() } else { injected.join(", ") };

@@ -91,14 +91,18 @@ impl Ticks {
         }
         let held = others.iter().filter(is_earned).count();
         let idle = others.len() - held;
-        writeln!(out, "  other properties: {held} held, {idle} not exercised (see --verbose)")
+        let other = if named.is_empty() { "" } else { "other " };
+        writeln!(out, "  {other}properties: {held} held, {idle} not exercised (see --verbose)")
     }
 
     /// Writes the monitors that stopped judging, the excused losses, and how to get a trace of one.
     pub(crate) fn write_losses(&self, out: &mut dyn Write) -> io::Result<()> {
         for (monitor, scenarios) in &self.stopped {
             let scenarios = scenarios.join(", ");
-            let text = format!("`{monitor}` stopped judging after a lost disk ({scenarios}).");
+            let text = format!(
+                "`{monitor}` stopped judging after a lost disk ({scenarios}). It held until \
+                 then, and nothing later was checked."
+            );
             writeln!(out, "\n{}", wrap(text.split(' '), ""))?;
         }
         if !self.has_losses() {

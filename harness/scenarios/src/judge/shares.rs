@@ -71,6 +71,13 @@ impl Shares {
             .map(|(share, (what, _))| format!("{:5.1}% of {} {what}", share.percent(), share.total))
     }
 
+    /// Returns a line for each share that has cases, none of which was judged.
+    pub fn unjudged(&self) -> impl Iterator<Item = String> {
+        let shares = self.0.iter().zip(MEASURES);
+        let unjudged = shares.filter(|(share, _)| share.total > 0 && share.judged == 0);
+        unjudged.map(|(share, (what, _))| format!("0 of {} {what}", share.total))
+    }
+
     /// Returns a line for each share that is below its floor. Small batches often have some.
     pub fn too_low(&self) -> Vec<String> {
         let low =
@@ -102,5 +109,8 @@ mod tests {
         assert_eq!(shares.too_low(), [""; 0]);
         shares.0[0].total += 1;
         assert_eq!(shares.too_low(), ["fewer than 25% of writes had to succeed"]);
+        assert_eq!(shares.unjudged().count(), 0);
+        shares.0[0].judged = 0;
+        assert_eq!(Vec::from_iter(shares.unjudged()), ["0 of 101 writes had to succeed"]);
     }
 }
