@@ -1,7 +1,7 @@
 //! `cartwheel status`: the health of the cluster, and one row per node.
 
 use cartwheel_client::{
-    NodeId,
+    ClusterId, NodeId,
     members::{MemberStatus, Members, TreeRange, ZoneRange},
     service::Status,
     verdict::{Answer, Verdict, verdict},
@@ -192,6 +192,7 @@ fn print_status(members: &Members, status: &Status) {
     let name = |node: &u64| members.name_of(*node);
     let names = |nodes: &[u64]| nodes.iter().map(name).collect::<Vec<_>>().join(" ");
     output::line(format!("{} {}", status.name, NodeId(status.node)));
+    output::line(format!("  cluster    {}", ClusterId(status.cluster)));
     output::line(format!("  version    {}", status.version));
     if let Some(mutant) = &status.mutant {
         output::line(format!("  MUTANT     {mutant}"));
