@@ -19,7 +19,9 @@ fn results(contents: impl AsRef<[u8]>, options: &[&str]) -> Value {
     let file = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&file, contents).expect("a history");
     let (_, said) = check(file.path(), &[&["--json"], options].concat());
-    serde_json::from_str(&said).expect(&said)
+    // A violation is also named on standard error, after the JSON.
+    let mut values = serde_json::Deserializer::from_str(&said).into_iter();
+    values.next().expect("the results").expect(&said)
 }
 
 #[test]

@@ -118,7 +118,11 @@ impl Sources<'_> {
     /// Explains how the replicas differ in this addition, or else in their digests.
     pub(crate) fn divergence(&self, diverged: &Diverged, add_id: Option<&String>) -> Story {
         let Diverged { cart, nodes, differing, digests, witnesses } = diverged;
-        let evidence = Evidence::new(self, cart, add_id.map_or("", String::as_str), witnesses);
+        let item = add_id.map_or("", String::as_str);
+        // A replica has missed one of the item's writes, so those are witnesses too.
+        let operations = Evidence::new(self, cart, item, witnesses).operations;
+        let witnesses: Vec<_> = operations.iter().map(|it| it.completed.index).collect();
+        let evidence = Evidence::new(self, cart, item, &witnesses);
         let Some((add_id, holders)) = add_id.and_then(|id| differing.get_key_value(id)) else {
             let step = |read: &&Operation| {
                 let digest = digests.get(read.node.as_ref()?)?;

@@ -138,12 +138,14 @@ fn violation_of_a_monitor_shows_only_the_reads_that_it_needs() {
     script.read(800, "c", &["milk"], strict);
     script.remove(1_000, "milk");
     script.fault([900, 950], KILL, r#""n2""#);
+    // This fault follows the addition, but has ended before the first witness.
+    script.fault([120, 150], KILL, r#""n3""#);
     let file = write_history(&script.events());
     let monitor = ["strict reads are monotonic".parse().expect("a monitor")];
     let checked = check_file(file.path(), None, &monitor, |_| {}).expect("results");
     let expected = "In c, a strict read returns \"milk\", which an earlier one found removed: \
-        client 0 added it at 0.090 s, client 6 read it at 0.399 s, client 8 removed it at 0.490 s, \
-        client 10 missed it at 0.599 s and client 14 read it at 0.799 s.";
+        client 0 added it at 0.100 s, client 6 read it at 0.400 s, client 8 removed it at 0.500 s, \
+        client 10 missed it at 0.600 s and client 14 read it at 0.800 s.";
     assert_eq!(example(&checked.summary).0, expected);
     assert!(!checked.page().expect("a page").contains("remove 1 item at 1.000 s"));
 }
