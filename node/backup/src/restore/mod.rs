@@ -483,8 +483,8 @@ fn is_tombstone(object: &Object) -> bool {
     object.entries().is_empty() && object.cancelled().is_empty()
 }
 
-/// Refuses a cluster in which a member cannot take a request of `bytes` (rule U1). That record would
-/// otherwise keep its bucket closed.
+/// Refuses a cluster in which a member cannot take a request of `bytes` (rule U1). That record
+/// would otherwise keep its bucket closed.
 async fn check_request_size(
     client: &Client,
     directory: &Directory,
@@ -497,8 +497,8 @@ async fn check_request_size(
         let limit = limit.map_err(unreachable)?;
         if bytes > limit {
             return Err(BackupError::Refused(format!(
-                "the backup has a record of about {bytes} bytes, and the release that {} runs takes \
-                 at most {limit}; upgrade the nodes first",
+                "the backup has a record of about {bytes} bytes, and the release that {} runs \
+                 takes at most {limit}; upgrade the nodes first",
                 member.name
             )));
         }
