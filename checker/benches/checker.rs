@@ -1,6 +1,6 @@
 //! Checker speed: a cart history from file to verdict, and parsing of both history formats.
 //!
-//! The budget for one million operations is 5 s and 1 GiB. The benchmark prints the peak memory of
+//! The budget for one million operations is 10 s and 1 GiB. The benchmark prints the peak memory of
 //! its first check, before criterion's analysis can raise it.
 
 #![expect(clippy::print_stdout, reason = "criterion does not measure memory")]

@@ -1,18 +1,14 @@
 //! The parsers for JSON histories: for the text of one event, and for an array of events.
-//!
-//! The caller chooses the type of the event's `value`, which is deserialized in the same pass as
-//! the other keys.
 
 use std::{
     borrow::Cow,
     fmt,
     io::{self, BufRead, Read},
-    marker::PhantomData,
 };
 
 use serde::{
     Deserialize,
-    de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor},
+    de::{Deserializer, Error, MapAccess, Visitor},
 };
 
 use crate::{
@@ -23,38 +19,14 @@ use crate::{
         limits::{self, COLLECTION_VALUES, MAX_VALUES},
         source::Source,
     },
-    history::{Event, EventType, Value},
+    history::Event,
 };
-
-/// A type into which an event's `value` can be deserialized.
-pub(crate) trait EventValue<'de>: Sized {
-    /// Fast path: deserializes the value directly. On a data error, the parser falls back to
-    /// [`EventValue::convert`]. This method must validate all of its input, so that it accepts
-    /// nothing that the untyped parser would reject.
-    fn read<D: Deserializer<'de>>(event: &Draft<'_>, json: D) -> Result<Self, D::Error>;
-
-    /// Slow path: converts an untyped value. A missing value is passed as nil.
-    fn convert(event: &Draft<'_>, value: Value) -> Result<Self, String>;
-}
-
-impl<'de> EventValue<'de> for Value {
-    fn read<D: Deserializer<'de>>(_: &Draft<'_>, json: D) -> Result<Self, D::Error> {
-        Self::deserialize(json)
-    }
-
-    fn convert(_: &Draft<'_>, value: Self) -> Result<Self, String> {
-        Ok(value)
-    }
-}
 
 /// Parses the text of one event. `position` is the default for the event's index.
 ///
 /// # Errors
 /// Fails if the line is not valid JSON or a field is invalid.
-pub(crate) fn parse<'a, V: EventValue<'a>>(
-    line: &'a [u8],
-    position: u64,
-) -> Result<(Draft<'a>, V), String> {
+pub(super) fn parse(line: &[u8], position: u64) -> Result<Event, String> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let line = std::str::from_utf8(line).map_err(|_| "not UTF-8".to_owned())?;
     // A collection takes two bytes, so a shorter line is within the limit.
@@ -67,31 +39,10 @@ pub(crate) fn parse<'a, V: EventValue<'a>>(
     }
 
     let mut event = Draft::new(position);
-    let value = match read(line, &mut event, Keys::Typed) {
-        Ok(Some(value)) => return Ok((event, value)),
-        Ok(None) => Value::Nil,
-        // Slow path: a field has an unexpected type, or `value` precedes the keys that give its
-        // type.
-        Err(error) if error.is_data() => {
-            event = Draft::new(position);
-            let value = read(line, &mut event, Keys::Any).map_err(|error| reason(line, &error))?;
-            value.unwrap_or_default()
-        }
-        Err(error) => return Err(reason(line, &error)),
-    };
-    let value = V::convert(&event, value)?;
-    Ok((event, value))
-}
-
-fn read<'a, V: EventValue<'a>>(
-    line: &'a str,
-    event: &mut Draft<'a>,
-    keys: Keys,
-) -> serde_json::Result<Option<V>> {
     let mut json = serde_json::Deserializer::from_str(line);
-    let value = json.deserialize_map(EventVisitor { event, keys, value: PhantomData })?;
-    json.end()?;
-    Ok(value)
+    let read = json.deserialize_map(&mut event).and_then(|()| json.end());
+    read.map_err(|error| reason(line, &error))?;
+    event.into_event()
 }
 
 /// A streaming parser of a history that is one array of events.
@@ -123,11 +74,10 @@ impl<R: BufRead> Array<R> {
         }
 
         let mut event = Draft::new(self.position);
-        let visitor = EventVisitor { event: &mut event, keys: Keys::Any, value: PhantomData };
         let element = Element { source: &mut self.source, counter: ValueCounter::default() };
-        let value = serde_json::Deserializer::from_reader(element).deserialize_map(visitor);
-        let event = match value {
-            Ok(value) => event.into_event(value.unwrap_or_default()),
+        let read = serde_json::Deserializer::from_reader(element).deserialize_map(&mut event);
+        let event = match read {
+            Ok(()) => event.into_event(),
             Err(error) if error.is_io() => return Err(ReadError::Io(error.into())),
             Err(error) if error.is_eof() => {
                 return Err(ReadError::Truncated { line: self.source.line });
@@ -251,68 +201,22 @@ fn message(error: &serde_json::Error) -> String {
     if message == "recursion limit exceeded" { limits::too_deep() } else { message }
 }
 
-/// A JSON string, borrowed from the input unless it contains escapes.
-#[derive(Debug, Default, Deserialize)]
-pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
+/// The key of a field, borrowed from the input unless it contains escapes.
+#[derive(Deserialize)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl From<String> for Text<'_> {
-    fn from(text: String) -> Self {
-        Self(text.into())
-    }
-}
-
-/// Reads an event, and returns its value if there is one.
-struct EventVisitor<'e, 'a, V> {
-    event: &'e mut Draft<'a>,
-    keys: Keys,
-    value: PhantomData<V>,
-}
-
-/// How to parse the fields other than `value`.
-enum Keys {
-    /// Fast path: common fields are deserialized directly into their types.
-    Typed,
-    /// All fields are parsed as untyped values, so that [`Draft::set`] can report precise errors.
-    Any,
-}
-
-impl<'de, V: EventValue<'de>> Visitor<'de> for EventVisitor<'_, 'de, V> {
-    type Value = Option<V>;
+impl<'de> Visitor<'de> for &mut Draft {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an event: an object with type, process and f")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Option<V>, A::Error> {
-        let Self { event, keys, .. } = self;
-        let mut value = None;
-        while let Some(Text(key)) = map.next_key()? {
-            event.mark_seen(&key).map_err(A::Error::custom)?;
-            match (&*key, &keys) {
-                ("value", _) => value = Some(map.next_value_seed(ValueSeed(event, PhantomData))?),
-                ("index", Keys::Typed) => event.index = map.next_value()?,
-                ("time", Keys::Typed) => event.time = map.next_value()?,
-                ("type", Keys::Typed) => {
-                    let Text(name) = map.next_value()?;
-                    let event_type = EventType::from_name(&name);
-                    event.event_type = Some(event_type.ok_or_else(|| A::Error::custom("type"))?);
-                }
-                ("f", Keys::Typed) => event.f = Some(map.next_value::<Text<'_>>()?.0),
-                ("node", Keys::Typed) => event.node = Some(map.next_value::<Text<'_>>()?.0),
-                (key, _) => event.set(key, map.next_value()?).map_err(A::Error::custom)?,
-            }
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some(Key(key)) = map.next_key()? {
+            self.mark_seen(&key).map_err(A::Error::custom)?;
+            self.set(&key, map.next_value()?).map_err(A::Error::custom)?;
         }
-        Ok(value)
-    }
-}
-
-/// Deserializes `value`, given the event's fields so far.
-struct ValueSeed<'e, 'a, V>(&'e Draft<'a>, PhantomData<V>);
-
-impl<'de, V: EventValue<'de>> DeserializeSeed<'de> for ValueSeed<'_, '_, V> {
-    type Value = V;
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<V, D::Error> {
-        V::read(self.0, json)
+        Ok(())
     }
 }

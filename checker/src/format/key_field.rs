@@ -5,28 +5,19 @@ use crate::history::{Event, Process, Value};
 
 /// The first value of the field in a history.
 #[derive(Debug, Default)]
-pub(crate) struct KeyField(Option<Value>);
+pub(super) struct KeyField(Option<Value>);
 
 impl KeyField {
-    /// Returns the field among an event's `extras`, unless it is nil or the event is no client's.
-    pub(crate) fn of<'a>(process: &Process, extras: &'a [(String, Value)]) -> Option<&'a Value> {
-        let (_, key) = extras.iter().find(|(name, _)| name == "key")?;
-        (matches!(process, Process::Client(_)) && *key != Value::Nil).then_some(key)
-    }
-
-    /// Returns the next event of the history. Fails if [`Self::observe`] does.
-    pub(crate) fn admit(&mut self, event: Event) -> Result<Event, String> {
-        if let Some(key) = Self::of(&event.process, &event.extras) {
-            self.observe(key)?;
-        }
-        Ok(event)
-    }
-
-    /// Takes the next value of the field. Fails if it differs from the first.
-    pub(crate) fn observe(&mut self, key: &Value) -> Result<(), String> {
+    /// Returns the next event of the history. Fails if it is a client's, and its field is not nil
+    /// and differs from the first.
+    pub(super) fn admit(&mut self, event: Event) -> Result<Event, String> {
+        let Process::Client(_) = event.process else { return Ok(event) };
+        let Some(key) = event.extra("key").filter(|key| **key != Value::Nil) else {
+            return Ok(event);
+        };
         let first = self.0.get_or_insert_with(|| key.clone());
         if first == key {
-            return Ok(());
+            return Ok(event);
         }
         Err(format!(
             "the field `key` is {key:#} here and {first:#} earlier, but no checker reads it; \

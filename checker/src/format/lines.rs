@@ -1,68 +1,77 @@
-//! Splits JSON Lines into the texts of its events, so that other threads can parse them.
+//! The parser for JSON Lines.
 
 use std::io::{self, BufRead, Read};
 
 use serde::{Deserialize as _, de::IgnoredAny};
 
-use super::{ReadError, source::Source};
+use super::{ReadError, json, key_field::KeyField, source::Source};
+use crate::history::Event;
 
-/// A reader of the lines of events. It skips blank lines, and joins those of a pretty-printed
-/// event.
+/// An iterator over the events of a JSON-lines history. It skips blank lines, and joins those of a
+/// pretty-printed event.
 #[derive(Debug)]
-pub(crate) struct Lines<R> {
+pub struct JsonLines<R> {
     source: Source<R>,
-    events: u64,
+    /// The text of the current event.
+    text: Vec<u8>,
+    /// The number of events so far.
+    position: u64,
+    key_field: KeyField,
 }
 
-/// The place of an event's text.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Line {
-    /// The 1-based number of its first line.
-    pub(crate) number: u64,
-    /// The 0-based position of the event in the history.
-    pub(crate) position: u64,
-    /// Its end offset in the caller's buffer.
-    pub(crate) end: usize,
-}
-
-impl<R: BufRead> Lines<R> {
-    pub(crate) fn new(reader: R) -> Self {
-        Self { source: Source::new(reader), events: 0 }
+impl<R: BufRead> JsonLines<R> {
+    /// Creates an iterator that starts at the current position of `reader`.
+    pub fn new(reader: R) -> Self {
+        let source = Source::new(reader);
+        Self { source, text: Vec::new(), position: 0, key_field: KeyField::default() }
     }
 
-    /// Appends the next event to `text`; `None` at the end of the file.
-    pub(crate) fn read_event(&mut self, text: &mut Vec<u8>) -> Result<Option<Line>, ReadError> {
+    /// Parses the next event; `None` at the end of the file.
+    pub(super) fn maybe_next(&mut self) -> Result<Option<Event>, ReadError> {
         self.source.begin_event();
-        let start = text.len();
-        let mut number = self.source.line;
-        while self.source.read_line(text)? {
-            if text[start..].trim_ascii().is_empty() {
-                text.truncate(start);
-                number = self.source.line;
-                continue;
+        let line = loop {
+            let line = self.source.line;
+            self.text.clear();
+            if !self.source.read_line(&mut self.text)? {
+                return Ok(None);
             }
+            if !self.text.trim_ascii().is_empty() {
+                break line;
+            }
+        };
 
-            // Usually the next line begins another event, and this one need not be scanned.
-            if self.source.peek()? != Some(b'{') {
-                self.complete(text, start, number)?;
-            }
-            self.events += 1;
-            return Ok(Some(Line { number, position: self.events - 1, end: text.len() }));
+        // Usually the next line begins another event, and this one need not be scanned.
+        if self.source.peek()? != Some(b'{') {
+            self.complete(line)?;
         }
-        Ok(None)
+
+        let event = json::parse(&self.text, self.position);
+        self.position += 1;
+        event
+            .and_then(|event| self.key_field.admit(event))
+            .map(Some)
+            .map_err(|reason| ReadError::Malformed { line, reason })
     }
 
-    /// Appends lines until the JSON value at `start` ends. Syntax errors are left to its parser.
-    fn complete(&mut self, text: &mut Vec<u8>, start: usize, line: u64) -> Result<(), ReadError> {
-        let mut rest = Rest { source: &mut self.source, text, next: start };
+    /// Appends lines until the event's JSON value ends. Syntax errors are left to its parser.
+    fn complete(&mut self, line: u64) -> Result<(), ReadError> {
+        let mut rest = Rest { source: &mut self.source, text: &mut self.text, next: 0 };
         let scanned =
             IgnoredAny::deserialize(&mut serde_json::Deserializer::from_reader(&mut rest));
-        let is_at_end = rest.next == text.len() && !text.ends_with(b"\n");
+        let is_at_end = rest.next == rest.text.len() && !rest.text.ends_with(b"\n");
         match scanned {
             Err(error) if error.is_io() => Err(ReadError::Io(error.into())),
             Err(error) if error.is_eof() || is_at_end => Err(ReadError::Truncated { line }),
             Ok(_) | Err(_) => Ok(()),
         }
+    }
+}
+
+impl<R: BufRead> Iterator for JsonLines<R> {
+    type Item = Result<Event, ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.maybe_next().transpose()
     }
 }
 

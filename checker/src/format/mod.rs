@@ -4,13 +4,13 @@
 //! formats are streamed, one event at a time. All parsers build events through a
 //! [`Draft`](draft::Draft), so they accept the same keys and report the same errors.
 
-pub(crate) mod draft;
+mod draft;
 mod edn;
 mod error;
-pub(crate) mod json;
-pub(crate) mod key_field;
+mod json;
+mod key_field;
 pub mod limits;
-pub(crate) mod lines;
+mod lines;
 mod origin;
 mod source;
 mod version;
@@ -22,8 +22,8 @@ use std::{
 };
 
 pub(crate) use self::error::at_event;
-pub use self::{edn::write_edn, error::ReadError};
-use self::{key_field::KeyField, lines::Lines, origin::Origin};
+use self::origin::Origin;
+pub use self::{edn::write_edn, error::ReadError, lines::JsonLines};
 use crate::history::Event;
 
 /// The size of each buffer between a file and its parser.
@@ -46,7 +46,7 @@ impl HistoryFile {
     }
 
     /// Opens the file and detects its format, without consuming any text.
-    pub(crate) fn open(&self) -> io::Result<(Format, BufReader<Box<dyn Read + Send>>)> {
+    fn open(&self) -> io::Result<(Format, BufReader<Box<dyn Read + Send>>)> {
         // Each pass would get a different part of a pipe.
         if !self.path.metadata()?.is_file() {
             return Err(io::Error::other("not a regular file"));
@@ -96,7 +96,7 @@ impl<P: AsRef<Path>> From<P> for HistoryFile {
 
 /// Formats of history files.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Format {
+enum Format {
     /// One JSON object per line, which is Cartwheel's native format, or per run of lines.
     JsonLines,
     /// One JSON array of objects.
@@ -108,7 +108,7 @@ pub(crate) enum Format {
 impl Format {
     /// Detects a file's format from its extension (`jsonl`, `ndjson`, `json` or `edn`) and its
     /// first bytes. Without such an extension, JSON is recognized by its first quoted key.
-    pub(crate) fn of(path: &Path, beginning: &[u8]) -> Self {
+    fn of(path: &Path, beginning: &[u8]) -> Self {
         let visible = beginning.iter().copied().filter(|byte| !byte.is_ascii_whitespace());
         let visible: Vec<_> = visible.take(3).collect();
         let is_json = match path.extension().and_then(|extension| extension.to_str()) {
@@ -155,39 +155,6 @@ fn until_error<P: 'static>(
         }
         event
     }))
-}
-
-/// An iterator over the events of a JSON-lines history. Blank lines are skipped.
-#[derive(Debug)]
-pub struct JsonLines<R> {
-    lines: Lines<R>,
-    text: Vec<u8>,
-    key_field: KeyField,
-}
-
-impl<R: BufRead> JsonLines<R> {
-    /// Creates an iterator that starts at the current position of `reader`.
-    pub fn new(reader: R) -> Self {
-        Self { lines: Lines::new(reader), text: Vec::new(), key_field: KeyField::default() }
-    }
-
-    fn maybe_next(&mut self) -> Result<Option<Event>, ReadError> {
-        self.text.clear();
-        let Some(line) = self.lines.read_event(&mut self.text)? else { return Ok(None) };
-        json::parse(&self.text, line.position)
-            .and_then(|(event, value)| event.into_event(value))
-            .and_then(|event| self.key_field.admit(event))
-            .map(Some)
-            .map_err(|reason| ReadError::Malformed { line: line.number, reason })
-    }
-}
-
-impl<R: BufRead> Iterator for JsonLines<R> {
-    type Item = Result<Event, ReadError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.maybe_next().transpose()
-    }
 }
 
 /// Writes a history as JSON lines, one event at a time.

@@ -201,6 +201,23 @@ impl CartValue {
             | Self::Read { cart, .. } => cart,
         }
     }
+
+    /// The item that the operation adds, if any.
+    pub fn added(&self) -> Option<&Item> {
+        match self {
+            Self::Add { item, .. } => Some(item),
+            Self::Change { add, .. } => add.as_ref(),
+            Self::Cancel { .. } | Self::Read { .. } => None,
+        }
+    }
+
+    /// The ids of the additions that the operation removes.
+    pub fn cancelled(&self) -> &[String] {
+        match self {
+            Self::Cancel { add_ids, .. } | Self::Change { cancel: add_ids, .. } => add_ids,
+            Self::Add { .. } | Self::Read { .. } => &[],
+        }
+    }
 }
 
 impl From<CartValue> for Value {

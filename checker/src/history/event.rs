@@ -215,6 +215,21 @@ impl Event {
         self.extra(SERVED_BY)?.name()
     }
 
+    /// Fails if the process has a name that would hide the event from the checkers.
+    pub(crate) fn validate_process(&self) -> Result<(), String> {
+        let Process::Named(name) = &self.process else { return Ok(()) };
+        // The checkers skip named processes, so they would miss this client's operations.
+        if self.event_type != EventType::Info && self.process != Process::nemesis() {
+            let name = Value::from(name.as_str());
+            return Err(format!("process is {name:#}, but a client's process must be a number"));
+        }
+        // The verdict would omit what the harness has recorded.
+        if name != "harness" && name.eq_ignore_ascii_case("harness") {
+            return Err(format!("the process {name:?} must be spelt \"harness\""));
+        }
+        Ok(())
+    }
+
     /// Returns the value of a key in [`Event::extras`].
     pub(crate) fn extra(&self, key: &str) -> Option<&Value> {
         self.extras.iter().find(|(name, _)| name == key).map(|(_, value)| value)

@@ -361,16 +361,12 @@ fn duplicate_key_is_rejected() {
 
 #[test]
 fn named_client_is_rejected() {
-    let file = tempfile::NamedTempFile::new().expect("a file");
     let events = [Event::new(EventType::Invoke, Process::Named("loader".into()), "add", 1)];
-    let reason = r#"line 1: process is "loader", but a client's process must be a number"#;
+    let reason = r#"process is "loader", but a client's process must be a number"#;
     for contents in [as_json(&events), as_edn(&events)] {
-        assert_eq!(read("h", &contents), Err(reason.to_owned()));
-
-        // The cart checker has a parser of its own.
-        std::fs::write(&file, contents).expect("written");
-        assert_eq!(cart::check_file(file.path()).error.as_deref(), Some(reason));
+        assert_eq!(read("h", &contents), Err(format!("line 1: {reason}")));
     }
+    assert_eq!(cart::check(&events).error, Some(format!("event 0: {reason}")));
 }
 
 #[test]

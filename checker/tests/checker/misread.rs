@@ -36,6 +36,14 @@ fn set_results(operations: &[(&str, &str)]) -> [(Verdict, Option<String>); 3] {
 }
 
 #[test]
+fn unrelated_keys_of_an_item_are_ignored() {
+    let add = r#":f :add :value ["c" {:add_id "a" :sku "milk" :quantity 1 :price 3}]"#;
+    let read = format!(r#":f :read :value ["c" [{ITEM}]] :final? true"#);
+    let events = history(&[same(add), same(&read)]).expect("a history");
+    assert_eq!(cart::check(&events).valid, Valid);
+}
+
+#[test]
 fn set_checkers_name_what_they_do_not_understand() {
     let add = same(":f :add :value 1");
     let read = (":f :read", ":f :read :value [1]");

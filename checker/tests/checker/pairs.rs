@@ -7,7 +7,7 @@ use std::{
 };
 
 use cartwheel_checker::{
-    Verdict,
+    HistoryWriter, Value, Verdict,
     cart::{self, Results},
     read_history,
 };
@@ -66,15 +66,15 @@ const UNKNOWN: [(&str, &str); 12] = [
     ("unread", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-later", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-failed", "1 carts have final reads that failed and were not retried: c1"),
-    ("senseless-busy", "line 4: process 1 is still busy with another operation"),
-    ("senseless-overlap", "line 2: session 0 has overlapping operations on one cart"),
-    ("senseless-reused", "line 5: process 1 is reused after an unknown outcome"),
-    ("senseless-uninvited", "line 3: process 1 has no open operation"),
+    ("senseless-busy", "event 3: process 1 is still busy with another operation"),
+    ("senseless-overlap", "event 1: session 0 has overlapping operations on one cart"),
+    ("senseless-reused", "event 4: process 1 is reused after an unknown outcome"),
+    ("senseless-uninvited", "event 2: process 1 has no open operation"),
     (
         "senseless-shape",
-        r#"line 3: {:add_id "a9", :quantity 1, :sku "milk"} is not a list of add_ids"#,
+        r#"event 2: {:add_id "a9", :quantity 1, :sku "milk"} is not a list of add_ids"#,
     ),
-    ("senseless-operation", "line 3: drop is not a cart operation (add, cancel, change, read)"),
+    ("senseless-operation", "event 2: drop is not a cart operation (add, cancel, change, read)"),
 ];
 
 fn data() -> PathBuf {
@@ -86,11 +86,7 @@ fn check(name: &str) -> Results {
     let path = data().join(format!("{name}.jsonl"));
     let results = cart::check_file(&path);
     let events = read_history(&path).expect("every line is an event");
-    let again = cart::check(&events);
-    // The error texts differ: one names a line, the other an event index.
-    assert_eq!(again.error.is_some(), results.error.is_some(), "{name}");
-    let again = Results { error: results.error.clone(), ..again };
-    assert_eq!(again, results, "{name}");
+    assert_eq!(cart::check(&events), results, "{name}");
     results
 }
 
@@ -128,6 +124,26 @@ fn inconclusive_histories_are_unknown_with_a_reason() {
         assert_eq!(check(&format!("{name}-ok")).valid, Verdict::Valid, "{name}");
         let bad = check(&format!("{name}-bad"));
         assert_eq!((bad.valid, bad.error.as_deref()), (Verdict::Unknown, Some(reason)), "{name}");
+    }
+}
+
+/// A monotonic clock, such as Java's `nanoTime`, may be negative.
+#[test]
+fn results_do_not_depend_on_the_origin_of_times() {
+    const ORIGIN_NS: i64 = 1_000_000_000_000;
+    for name in ["lost-dead-node-bad", "stale-strict-ok"] {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let mut writer = HistoryWriter::new(&file);
+        for mut event in read_history(data().join(format!("{name}.jsonl"))).expect("a history") {
+            event.time -= ORIGIN_NS;
+            if let Some(Value::Vector(error)) = &mut event.error
+                && let [_, Value::Int(down_since)] = &mut error[..]
+            {
+                *down_since -= ORIGIN_NS;
+            }
+            writer.append(&event).expect("written");
+        }
+        assert_eq!(cart::check_file(file.path()), check(name), "{name}");
     }
 }
 

@@ -1,9 +1,9 @@
 //! The state of one cart addition, and the kinds of reads that must return it.
 
-use super::{
-    batch::{Content, NameHash},
-    timeline::Moment,
-};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128};
+
+use super::timeline::Moment;
+use crate::history::cart::Item;
 
 /// The state of one add_id in one cart.
 #[derive(Debug)]
@@ -102,6 +102,52 @@ impl Addition {
             misreported: false,
         }
     }
+}
+
+/// The 128-bit hash of a cart name or an add_id. Comparing hashes avoids a cache miss per string.
+/// Among a billion names, the probability of a collision is below 10⁻²⁰.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct NameHash(u64, u64);
+
+impl NameHash {
+    pub(crate) fn of(name: &str) -> Self {
+        let hash = xxh3_128(name.as_bytes());
+        Self(hash as u64, (hash >> 64) as u64)
+    }
+
+    /// Returns the low 64 bits, for use in hash tables.
+    pub(crate) fn short(self) -> u64 {
+        self.0
+    }
+}
+
+/// Everything about an addition but its id.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Content {
+    /// The [`line_hash`].
+    pub(crate) line: u64,
+    pub(crate) quantity: u32,
+    pub(crate) is_setting: bool,
+    /// The length of SKU and attributes.
+    pub(crate) bytes: u16,
+}
+
+impl Content {
+    pub(crate) fn of(item: &Item) -> Self {
+        let attributes = item.attributes.as_deref();
+        let bytes = item.sku.len() + attributes.map_or(0, str::len);
+        Self {
+            line: line_hash(&item.sku, attributes),
+            quantity: item.quantity,
+            is_setting: item.is_setting,
+            bytes: bytes.try_into().unwrap_or(u16::MAX),
+        }
+    }
+}
+
+/// Returns the hash that identifies a line of a cart.
+pub(crate) fn line_hash(sku: &str, attributes: Option<&str>) -> u64 {
+    xxh3_64_with_seed(sku.as_bytes(), attributes.map_or(0, |text| xxh3_64(text.as_bytes())))
 }
 
 /// The kinds of read, which differ in the additions that they must return.

@@ -1,20 +1,23 @@
 //! The cart checker's state machine: it pairs completions with invocations and applies the rules to
 //! the affected cart.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use hashbrown::HashTable;
 
 use super::{
-    batch::{ArgumentSpans, Batch, Entry, Operation},
+    addition::Content,
     results::OpCounts,
     rules::{Finding, Read, Recorder},
     shown::{ShownChecker, ShownRead},
     state::{Cart, Carts, FinalRead, LocalReplica},
     timeline::{Moment, Timeline, WriteGaps},
-    wait::{Waits, Write},
+    wait::{WaitEvent, Waits, Write},
 };
-use crate::history::{EventType, cart::CartOperation};
+use crate::history::{
+    Event, EventType, Process,
+    cart::{CartOperation, CartValue, parse_down_since},
+};
 
 /// The state of a check.
 #[derive(Debug, Default)]
@@ -80,24 +83,50 @@ struct Pending {
     cancel: Vec<u32>,
 }
 
+/// One event of a client.
+#[derive(Clone, Copy)]
+struct ClientEvent<'a> {
+    event: &'a Event,
+    process: u64,
+    operation: CartOperation,
+    typed: Option<&'a CartValue>,
+}
+
+impl<'a> ClientEvent<'a> {
+    fn value(self) -> Result<Cow<'a, CartValue>, String> {
+        match self.typed {
+            Some(value) => Ok(Cow::Borrowed(value)),
+            None => CartValue::new(self.operation, &self.event.value).map(Cow::Owned),
+        }
+    }
+}
+
 impl CartChecker {
-    /// Processes the next events.
+    /// Processes the next event. A `typed` value is used instead of the event's own.
     ///
     /// # Errors
-    /// Returns the line and the reason if the history is malformed. The check must not continue.
-    pub(crate) fn observe(&mut self, batch: &Batch) -> Result<(), (u64, String)> {
-        for entry in &batch.entries {
-            match entry {
-                Entry::Client(event) => {
-                    self.observe_client(batch, event).map_err(|reason| (event.line, reason))?;
-                }
-                Entry::Wait { event, index, time } => {
-                    let moment = self.timeline.push(*index, *time);
-                    self.waits.observe(*event, moment).iter().for_each(|write| self.excuse(write));
-                }
+    /// Fails if the history is malformed. The check must not continue.
+    pub(crate) fn observe(
+        &mut self,
+        event: &Event,
+        typed: Option<&CartValue>,
+    ) -> Result<(), String> {
+        event.validate_process()?;
+        let Process::Client(process) = event.process else {
+            if let Some(wait) = WaitEvent::named(&event.f) {
+                let moment = self.timeline.push(event.index, event.time);
+                self.waits.observe(wait, moment).iter().for_each(|write| self.excuse(write));
             }
+            return Ok(());
+        };
+
+        let operation = CartOperation::from_name(&event.f)?;
+        let client = ClientEvent { event, process, operation, typed };
+        let moment = self.timeline.push(event.index, event.time);
+        match event.event_type {
+            EventType::Invoke => self.invoke(client, moment),
+            EventType::Ok | EventType::Fail | EventType::Info => self.complete(client, moment),
         }
-        Ok(())
     }
 
     fn excuse(&mut self, write: &Write) {
@@ -105,18 +134,9 @@ impl CartChecker {
         cart.excuse(write, &mut recorder);
     }
 
-    fn observe_client(&mut self, batch: &Batch, event: &Operation) -> Result<(), String> {
-        let moment = self.timeline.push(event.index, event.time);
-        match event.event_type {
-            EventType::Invoke => self.invoke(batch, event, moment),
-            EventType::Ok | EventType::Fail | EventType::Info => {
-                self.complete(batch, event, moment)
-            }
-        }
-    }
-
-    fn invoke(&mut self, batch: &Batch, event: &Operation, invoked: Moment) -> Result<(), String> {
-        let process = event.process;
+    fn invoke(&mut self, client: ClientEvent<'_>, invoked: Moment) -> Result<(), String> {
+        let ClientEvent { event, process, operation, .. } = client;
+        let value = client.value()?;
         match self.processes.slot(process) {
             ProcessState::Busy(_) => {
                 return Err(format!("process {process} is still busy with another operation"));
@@ -127,24 +147,21 @@ impl CartChecker {
             ProcessState::Idle => {}
         }
 
-        let ArgumentSpans { cart, items, cancel } = event.argument;
-        let cart = self.carts.intern(cart.hash, batch.text(cart.text));
+        let cart = self.carts.intern(value.cart());
         let (state, mut recorder) = self.cart_and_recorder(cart);
-        // A write attempts one addition at most.
-        let add = batch.items(items).first();
-        let add = add.map(|item| state.attempt(batch, item, invoked)).transpose()?;
-        let cancel = state.begin_cancel(batch, batch.items(cancel), &mut recorder);
+        let add = value.added().map(|item| state.attempt(item, invoked)).transpose()?;
+        let cancel = state.begin_cancel(value.cancelled(), &mut recorder);
         if let Some(session) = event.session {
             self.shown.begin(session, cart, add, &cancel)?;
         }
 
-        if event.operation != CartOperation::Read {
+        if operation != CartOperation::Read {
             self.gaps.begin(event.time);
         }
-        self.counts[event.operation as usize].count += 1;
+        self.counts[operation as usize].count += 1;
 
         let pending = Pending {
-            operation: event.operation,
+            operation,
             cart,
             invoked,
             strict: event.strict,
@@ -158,8 +175,8 @@ impl CartChecker {
         Ok(())
     }
 
-    fn complete(&mut self, batch: &Batch, event: &Operation, moment: Moment) -> Result<(), String> {
-        let process = event.process;
+    fn complete(&mut self, client: ClientEvent<'_>, moment: Moment) -> Result<(), String> {
+        let ClientEvent { event, process, operation, .. } = client;
         let outcome = event.event_type;
         let after =
             if outcome == EventType::Info { ProcessState::Dead } else { ProcessState::Idle };
@@ -167,13 +184,13 @@ impl CartChecker {
         let ProcessState::Busy(pending) = before else {
             return Err(format!("process {process} has no open operation"));
         };
-        if pending.operation != event.operation {
+        if pending.operation != operation {
             let began = pending.operation.name();
-            let ended = event.operation.name();
+            let ended = operation.name();
             return Err(format!("process {process} invoked {began} but completed {ended}"));
         }
 
-        let counts = &mut self.counts[event.operation as usize];
+        let counts = &mut self.counts[operation as usize];
         match outcome {
             EventType::Ok => counts.ok_count += 1,
             EventType::Fail => counts.fail_count += 1,
@@ -183,12 +200,12 @@ impl CartChecker {
             self.shown.end(session, pending.cart);
         }
 
-        if event.operation == CartOperation::Read {
+        if operation == CartOperation::Read {
             if pending.final_read || event.final_read {
-                self.track_final_read(batch, event, &pending);
+                self.track_final_read(event, &pending);
             }
             return match outcome {
-                EventType::Ok => self.read(batch, event, &pending),
+                EventType::Ok => self.read(client, &pending),
                 EventType::Fail | EventType::Info | EventType::Invoke => Ok(()),
             };
         }
@@ -198,7 +215,8 @@ impl CartChecker {
             EventType::Ok => {
                 self.gaps.acknowledge(event.time);
                 let cart = &mut self.carts.list[number as usize];
-                if !repeats_invocation(batch, event, cart, add) {
+                // The completion of a write need not repeat its value.
+                if client.value().is_ok_and(|value| has_other_addition(&value, cart, add)) {
                     return Err(format!(
                         "process {process} invoked one addition but completed another"
                     ));
@@ -226,8 +244,8 @@ impl CartChecker {
     }
 
     /// Tracks failed final reads. Each makes the verdict unknown until a retry succeeds.
-    fn track_final_read(&mut self, batch: &Batch, event: &Operation, pending: &Pending) {
-        let node = event.node.map(|node| self.node(batch.text(node)));
+    fn track_final_read(&mut self, event: &Event, pending: &Pending) {
+        let node = event.node.as_ref().map(|node| self.node(node));
         let local = pending.local || event.local;
         let strict = pending.strict || event.strict;
         self.finally_read = Some(pending.cart);
@@ -236,14 +254,20 @@ impl CartChecker {
         let failures = failed.len();
         failed.retain(|other| (other.node, other.local) != (node, local));
         if event.event_type != EventType::Ok {
-            failed.push(FinalRead { node, local, strict, down_since: event.down_since });
+            let down_since = event.error.as_ref().and_then(parse_down_since);
+            failed.push(FinalRead { node, local, strict, down_since });
         } else if failed.len() < failures {
             cart.retries.push(pending.invoked);
         }
     }
 
-    fn read(&mut self, batch: &Batch, event: &Operation, pending: &Pending) -> Result<(), String> {
-        let ArgumentSpans { cart: name, items, .. } = event.argument;
+    fn read(&mut self, client: ClientEvent<'_>, pending: &Pending) -> Result<(), String> {
+        let ClientEvent { event, process, .. } = client;
+        let value = client.value()?;
+        let CartValue::Read { cart: name, items: Some(items) } = &*value else {
+            return Err("a successful read has no list of items".to_owned());
+        };
+
         self.reads.push(pending.invoked);
         let local = pending.local || event.local;
         let read = Read {
@@ -254,18 +278,19 @@ impl CartChecker {
             local,
         };
 
-        let Self { carts, timeline, found, shown, .. } = self;
+        let Self { carts, timeline, found, .. } = self;
         let cart = &mut carts.list[pending.cart as usize];
-        if cart.hash != name.hash {
-            return Err(format!("process {} completed a read of another cart", event.process));
+        if *cart.name != **name {
+            return Err(format!("process {process} completed a read of another cart"));
         }
 
         let mut recorder = Recorder { timeline, found, cart: pending.cart };
-        let mut returned = cart.read(batch, batch.items(items), read, &mut recorder);
-        if let Some(spans) = event.shown {
-            let read =
-                ShownRead { read, session: pending.session, returned: &returned, batch, spans };
-            shown.check(cart, read, &mut recorder);
+        let mut returned = cart.read(items, read, &mut recorder);
+        if let Some(shown) = &event.shown {
+            let session = pending.session;
+            let reap_floor = event.reap_floor.as_deref();
+            let read = ShownRead { read, session, returned: &returned, shown, reap_floor };
+            self.shown.check(cart, read, &mut recorder);
         }
 
         if !read.final_read {
@@ -274,13 +299,13 @@ impl CartChecker {
 
         // Final reads are kept, so that the nodes can be compared at the end.
         returned.sort_unstable();
-        let node = event.node.map(|node| self.node(batch.text(node)));
+        let node = event.node.as_ref().map(|node| self.node(node));
         let cart = &mut self.carts.list[pending.cart as usize];
         cart.last_reads.insert(node, returned.clone());
         if read.local {
             let node = node.ok_or("a local read names no node")?;
             cart.copies.retain(|other| other.node != node);
-            let digest = event.digest.map(|digest| batch.text(digest).into());
+            let digest = event.digest.as_deref().map(Box::from);
             cart.copies.push(LocalReplica { node, read: read.invoked, returned, digest });
         } else if let Some(node) = node
             && !read.strict
@@ -339,16 +364,11 @@ impl CartChecker {
     }
 }
 
-/// Returns whether a write's completion has the addition `add` of its invocation, or none.
-fn repeats_invocation(
-    batch: &Batch,
-    completion: &Operation,
-    cart: &Cart,
-    add: Option<u32>,
-) -> bool {
-    let Some(item) = batch.items(completion.argument.items).first() else { return true };
-    let Some(add) = add else { return false };
-    completion.argument.cart.hash == cart.hash
-        && batch.text(item.add_id.text) == cart.add_id(add)
-        && item.content == cart.additions[add as usize].content
+/// Returns whether a write's completion has an addition other than `add`, that of its invocation.
+fn has_other_addition(completion: &CartValue, cart: &Cart, add: Option<u32>) -> bool {
+    let Some(item) = completion.added() else { return false };
+    let Some(add) = add else { return true };
+    completion.cart() != &*cart.name
+        || item.add_id != cart.add_id(add)
+        || Content::of(item) != cart.additions[add as usize].content
 }

@@ -26,15 +26,12 @@
 //! unknown.
 
 mod addition;
-mod argument;
-mod batch;
 mod checker;
 mod report;
 mod results;
 mod rules;
 mod shown;
 mod state;
-mod stream;
 mod timeline;
 mod tracker;
 mod wait;
@@ -45,10 +42,10 @@ pub use results::{
 pub use timeline::WriteGaps;
 pub use wait::{DESTROY_DISKS, START_WAIT, STOP_WAIT};
 
-use self::{argument::Argument, batch::Batch, checker::CartChecker};
+use self::checker::CartChecker;
 pub use crate::history::cart::{CartValue, Item, Line, Shown, down_since};
 use crate::{
-    format::{self, Format, HistoryFile, ReadError, at_event, draft::Draft},
+    format::{HistoryFile, ReadError, at_event},
     history::Event,
 };
 
@@ -66,9 +63,8 @@ pub fn check_typed<'a>(
     events: impl IntoIterator<Item = (&'a Event, Option<&'a CartValue>)>,
 ) -> Results {
     let mut checker = CartChecker::default();
-    let mut batch = Batch::default();
     for (event, typed) in events {
-        if let Err(reason) = observe(&mut checker, &mut batch, event, typed) {
+        if let Err(reason) = checker.observe(event, typed) {
             return Results::unreadable(at_event(event.index, &reason));
         }
     }
@@ -80,41 +76,19 @@ pub fn check_typed<'a>(
 /// If the file is unreadable or malformed, the verdict is unknown and the result's `error` says
 /// why. If it is truncated, the verdict is invalid or unknown.
 pub fn check_file(file: impl Into<HistoryFile>) -> Results {
-    let file = file.into();
-    let results = file.open().map_err(ReadError::Io).and_then(|(format, reader)| match format {
-        Format::JsonLines => stream::check(reader),
-        Format::JsonArray | Format::Edn => check_events(file.events()?),
-    });
-    results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
+    check_stream(&file.into()).unwrap_or_else(|error| Results::unreadable(error.to_string()))
 }
 
-fn check_events(events: format::Events) -> Result<Results, ReadError> {
+fn check_stream(file: &HistoryFile) -> Result<Results, ReadError> {
     let mut checker = CartChecker::default();
-    let mut batch = Batch::default();
-    for event in events {
+    for event in file.events()? {
         let event = match event {
             Ok(event) => event,
             Err(error) => return report::report_until(checker, error),
         };
-        if let Err(reason) = observe(&mut checker, &mut batch, &event, None) {
+        if let Err(reason) = checker.observe(&event, None) {
             return Ok(Results::unreadable(at_event(event.index, &reason)));
         }
     }
     Ok(report::report(checker))
-}
-
-fn observe(
-    checker: &mut CartChecker,
-    batch: &mut Batch,
-    event: &Event,
-    typed: Option<&CartValue>,
-) -> Result<(), String> {
-    let draft = Draft::from(event);
-    let argument = match typed {
-        Some(value) => Argument::of_typed(draft.subject()?, value)?,
-        None => Argument::of(draft.subject()?, &event.value)?,
-    };
-    batch.clear();
-    batch.push(0, &draft, argument)?;
-    checker.observe(batch).map_err(|(_, reason)| reason)
 }

@@ -2,14 +2,14 @@
 //! anomalies a read reveals.
 
 use super::{
-    addition::ReadKind,
-    batch::{Batch, Content, NamedItem},
+    addition::{Content, ReadKind},
     results::Class,
     state::{Cart, DeferredMiss},
     timeline::{Moment, Timeline},
     tracker::Miss,
     wait::Write,
 };
+use crate::history::cart::Item;
 
 /// An anomaly of one addition.
 #[derive(Clone, Copy, Debug)]
@@ -67,21 +67,17 @@ impl Cart {
     ///
     /// # Errors
     /// Fails if the add_id was attempted before with other contents.
-    pub(crate) fn attempt(
-        &mut self,
-        batch: &Batch,
-        item: &NamedItem,
-        invoked: Moment,
-    ) -> Result<u32, String> {
-        let add_id = batch.text(item.add_id.text);
-        let addition = self.intern(item.add_id.hash, add_id);
+    pub(crate) fn attempt(&mut self, item: &Item, invoked: Moment) -> Result<u32, String> {
+        let add_id = &item.add_id;
+        let content = Content::of(item);
+        let addition = self.intern(add_id);
         let state = &mut self.additions[addition as usize];
-        if state.attempts > 0 && state.content != item.content {
+        if state.attempts > 0 && state.content != content {
             return Err(format!("add_id {add_id} is reused with another sku or quantity"));
         }
         state.attempts += 1;
         state.attempted = state.attempted.min(invoked);
-        state.content = item.content;
+        state.content = content;
         Ok(addition)
     }
 
@@ -89,13 +85,12 @@ impl Cart {
     /// that complete from now on may miss them, unless the cancellation fails.
     pub(crate) fn begin_cancel(
         &mut self,
-        batch: &Batch,
-        items: &[NamedItem],
+        add_ids: &[String],
         recorder: &mut Recorder<'_>,
     ) -> Vec<u32> {
-        let mut cancel = Vec::with_capacity(items.len());
-        for item in items {
-            let addition = self.intern(item.add_id.hash, batch.text(item.add_id.text));
+        let mut cancel = Vec::with_capacity(add_ids.len());
+        for add_id in add_ids {
+            let addition = self.intern(add_id);
             for kind in ReadKind::ALL {
                 self.end_miss(kind, addition, recorder);
             }
@@ -215,15 +210,14 @@ impl Cart {
     /// Checks a read's result against the expected additions. Returns the indexes of its additions.
     pub(crate) fn read(
         &mut self,
-        batch: &Batch,
-        items: &[NamedItem],
+        items: &[Item],
         read: Read,
         recorder: &mut Recorder<'_>,
     ) -> Vec<u32> {
         let mut returned = Vec::with_capacity(items.len());
         for item in items {
-            let addition = self.intern(item.add_id.hash, batch.text(item.add_id.text));
-            self.check_returned(read, addition, item.content, recorder);
+            let addition = self.intern(&item.add_id);
+            self.check_returned(read, addition, Content::of(item), recorder);
             returned.push(addition);
         }
         for kind in read.kinds() {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    batch::{Batch, ShownSpans},
+    addition::line_hash,
     results::{Class, ShownCounts},
     rules::{Read, Recorder},
     state::{Cart, DeferredMiss},
@@ -13,6 +13,7 @@ use super::{
     tracker::Miss,
     wait::Write,
 };
+use crate::history::cart::Shown;
 
 /// The size for which a change counts at least.
 ///
@@ -39,8 +40,8 @@ pub(crate) struct ShownRead<'a> {
     pub(crate) read: Read,
     pub(crate) session: Option<u64>,
     pub(crate) returned: &'a [u32],
-    pub(crate) batch: &'a Batch,
-    pub(crate) spans: ShownSpans,
+    pub(crate) shown: &'a Shown,
+    pub(crate) reap_floor: Option<&'a str>,
 }
 
 /// One client's operations on one cart.
@@ -109,7 +110,7 @@ impl ShownChecker {
         read: ShownRead<'_>,
         recorder: &mut Recorder<'_>,
     ) {
-        self.counts.line_count += read.batch.lines(read.spans).len() as u64;
+        self.counts.line_count += read.shown.lines.len() as u64;
         let shown = check_lines(cart, read, recorder);
         let mut none = Session::default();
         // Guarantees: "A strict read returns only what the store has."
@@ -184,7 +185,7 @@ impl Session {
             bytes += change.bytes as usize;
             // Guarantees: "it drops its oldest changes and says that it is truncated, and a read
             // may miss those"
-            let is_dropped = read.spans.is_truncated && bytes > PROMISED_BYTES;
+            let is_dropped = read.shown.is_truncated && bytes > PROMISED_BYTES;
             // Guarantees: "it shows its addition until a read learns that another client has
             // removed it"
             let required =
@@ -225,8 +226,7 @@ impl ShownRead<'_> {
     ///
     /// Guarantees: "a session does not supply an addition at or below the reap floor"
     fn may_have_forgotten(self, cart: &Cart, addition: u32) -> bool {
-        let add_id = cart.add_id(addition);
-        self.spans.reap_floor.is_some_and(|floor| add_id <= self.batch.text(floor))
+        self.reap_floor.is_some_and(|floor| cart.add_id(addition) <= floor)
     }
 
     fn misreported(self, cart: &mut Cart, addition: u32, recorder: &mut Recorder<'_>) {
@@ -240,17 +240,17 @@ impl ShownRead<'_> {
 ///
 /// Guarantees: "Its quantity is its largest live *setting* plus its plain additions."
 fn check_lines(cart: &mut Cart, read: ShownRead<'_>, recorder: &mut Recorder<'_>) -> BTreeSet<u32> {
-    let ShownRead { batch, spans, .. } = read;
     let mut shown = BTreeSet::new();
     let mut lines = BTreeSet::new();
-    for line in batch.lines(spans) {
+    for line in &read.shown.lines {
+        let hash = line_hash(&line.sku, line.attributes.as_deref());
         let mut first = None;
         let mut largest_setting = 0;
         let mut added = 0;
-        for item in batch.items(line.additions) {
-            let addition = cart.intern(item.add_id.hash, batch.text(item.add_id.text));
+        for add_id in &line.add_ids {
+            let addition = cart.intern(add_id);
             let content = cart.additions[addition as usize].content;
-            if !shown.insert(addition) || content.line != line.line {
+            if !shown.insert(addition) || content.line != hash {
                 read.misreported(cart, addition, recorder);
             }
             if content.is_setting {
@@ -260,7 +260,7 @@ fn check_lines(cart: &mut Cart, read: ShownRead<'_>, recorder: &mut Recorder<'_>
             }
             first.get_or_insert(addition);
         }
-        let is_wrong = !lines.insert(line.line) || line.quantity != largest_setting + added;
+        let is_wrong = !lines.insert(hash) || line.quantity != largest_setting + added;
         if let Some(addition) = first.filter(|_| is_wrong) {
             read.misreported(cart, addition, recorder);
         }

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashTable;
 
 use super::{
-    addition::{Addition, ReadKind},
-    batch::NameHash,
+    addition::{Addition, NameHash, ReadKind},
     timeline::Moment,
     tracker::{Expected, Miss},
 };
@@ -15,7 +14,7 @@ use super::{
 /// gives good cache locality.
 #[derive(Debug)]
 pub(crate) struct Cart {
-    pub(crate) hash: NameHash,
+    hash: NameHash,
     pub(crate) name: Box<str>,
     pub(crate) additions: Vec<Addition>,
     table: HashTable<u32>,
@@ -100,7 +99,8 @@ impl Cart {
     }
 
     /// Returns the index of an addition in this cart, inserting it if it is new.
-    pub(crate) fn intern(&mut self, hash: NameHash, add_id: &str) -> u32 {
+    pub(crate) fn intern(&mut self, add_id: &str) -> u32 {
+        let hash = NameHash::of(add_id);
         let Self { additions, table, names, next, .. } = self;
         let same = |number: &u32| additions.get(*number as usize).is_some_and(|a| a.hash == hash);
         let known = Some(*next).filter(same).or_else(|| table.find(hash.short(), same).copied());
@@ -143,7 +143,8 @@ pub(crate) struct Carts {
 
 impl Carts {
     /// Returns the index of a cart, inserting it if it is new.
-    pub(crate) fn intern(&mut self, hash: NameHash, name: &str) -> u32 {
+    pub(crate) fn intern(&mut self, name: &str) -> u32 {
+        let hash = NameHash::of(name);
         let Self { list, table } = self;
         let same = |number: &u32| list[*number as usize].hash == hash;
         if let Some(number) = table.find(hash.short(), same) {

@@ -111,16 +111,12 @@ fn to_event(form: Value, position: u64) -> Result<Event, String> {
     let Value::Map(map) = form else { return Err("not an event: every event is a map".to_owned()) };
 
     let mut event = Draft::new(position);
-    let mut event_value = Value::Nil;
     for (key, value) in map {
         let Some(name) = key.name() else {
             return Err(format!("the key {key:#} is neither a keyword nor a string"));
         };
         event.mark_seen(name)?;
-        match name {
-            "value" => event_value = value,
-            name => event.set(name, value)?,
-        }
+        event.set(name, value)?;
     }
-    event.into_event(event_value)
+    event.into_event()
 }
