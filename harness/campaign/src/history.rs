@@ -229,18 +229,11 @@ impl Recorder {
         if !log.carts.contains_key(value.cart()) {
             log.carts.insert(value.cart().to_owned(), Additions::default());
         }
-        let cancelled = match &value {
-            CartValue::Cancel { add_ids, .. } => &add_ids[..],
-            CartValue::Change { cancel, .. } => &cancel[..],
-            CartValue::Add { .. } | CartValue::Read { .. } => &[],
-        };
-        for add_id in cancelled {
+        for add_id in value.cancelled() {
             log.note(now, value.cart(), add_id, Fate::Cancelled);
         }
-        if let CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } =
-            &value
-        {
-            log.note(now, cart, &item.add_id, Fate::Invoked);
+        if let Some(item) = value.added() {
+            log.note(now, value.cart(), &item.add_id, Fate::Invoked);
         }
         let event = invocation.event(EventType::Invoke, &value);
         log.append(now, event, Some(value));
@@ -249,16 +242,11 @@ impl Recorder {
     /// Records that an operation succeeded.
     pub fn ok(&self, now: Duration, invocation: &Invocation, value: CartValue) {
         let mut log = self.log();
-        match &value {
-            CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } => {
-                log.acknowledged += 1;
-                let fate =
-                    if invocation.strict { Fate::AcknowledgedStrictly } else { Fate::Acknowledged };
-                log.note(now, cart, &item.add_id, fate);
-            }
-            CartValue::Change { add: None, .. }
-            | CartValue::Cancel { .. }
-            | CartValue::Read { .. } => {}
+        if let Some(item) = value.added() {
+            log.acknowledged += 1;
+            let fate =
+                if invocation.strict { Fate::AcknowledgedStrictly } else { Fate::Acknowledged };
+            log.note(now, value.cart(), &item.add_id, fate);
         }
         let event = invocation.event(EventType::Ok, &value);
         log.append(now, event, Some(value));

@@ -203,18 +203,12 @@ fn excerpts(violations: &[MonitorViolation], events: impl Iterator<Item = Event>
 }
 
 fn request(client: u64, is_strict: bool, value: &CartValue) -> Request {
-    let (add, cancel) = match value {
-        CartValue::Add { item, .. } => (Some(item), &[][..]),
-        CartValue::Cancel { add_ids, .. } => (None, &add_ids[..]),
-        CartValue::Change { cancel, add, .. } => (add.as_ref(), &cancel[..]),
-        CartValue::Read { .. } => (None, &[][..]),
-    };
     Request {
         client,
         is_read: matches!(value, CartValue::Read { .. }),
         is_strict,
-        adds: add.iter().map(|item| Id::from(&*item.add_id)).collect(),
-        removes: cancel.iter().map(|add_id| Id::from(&**add_id)).collect(),
+        adds: value.added().iter().map(|item| Id::from(&*item.add_id)).collect(),
+        removes: value.cancelled().iter().map(|add_id| Id::from(&**add_id)).collect(),
     }
 }
 

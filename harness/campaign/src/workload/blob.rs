@@ -28,14 +28,11 @@ pub(super) async fn change(
     };
     versions.record(values.len());
     let mut items = merge(&values).map_err(as_definite)?;
-    let (cancel, add) = match operation {
-        CartValue::Add { item, .. } => (&[][..], Some(item)),
-        CartValue::Cancel { add_ids, .. } => (&add_ids[..], None),
-        CartValue::Change { cancel, add, .. } => (&cancel[..], add.as_ref()),
-        CartValue::Read { .. } => return Ok(()),
-    };
-    items.retain(|item| !cancel.contains(&item.add_id));
-    items.extend(add.cloned());
+    if let CartValue::Read { .. } = operation {
+        return Ok(());
+    }
+    items.retain(|item| !operation.cancelled().contains(&item.add_id));
+    items.extend(operation.added().cloned());
     let value = write(&items).into_bytes();
     // The read and the put share one timeout.
     let left = options.timeout.saturating_sub(cluster.now().saturating_sub(began));

@@ -345,21 +345,12 @@ impl Operation {
 
     /// The item that it adds.
     pub(super) fn added(&self) -> Option<&Item> {
-        match self.value.as_ref()? {
-            CartValue::Add { item, .. } => Some(item),
-            CartValue::Change { add, .. } => add.as_ref(),
-            CartValue::Cancel { .. } | CartValue::Read { .. } => None,
-        }
+        self.value.as_ref()?.added()
     }
 
     /// The ids of the additions that it removes.
     pub(super) fn removed(&self) -> &[String] {
-        match &self.value {
-            Some(
-                CartValue::Cancel { add_ids: ids, .. } | CartValue::Change { cancel: ids, .. },
-            ) => ids,
-            Some(CartValue::Add { .. } | CartValue::Read { .. }) | None => &[],
-        }
+        self.value.as_ref().map_or(&[], CartValue::cancelled)
     }
 
     /// The items that it read.
