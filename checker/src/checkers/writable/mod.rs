@@ -54,8 +54,6 @@ const MIN_JUDGED_PERCENT: u64 = 20;
 const MAX_STALLED_PERCENT: u64 = 50;
 /// The number of instants at which that percentage is sampled.
 const SAMPLES: i64 = 1_000;
-/// The words with which a reason blames stalls for a lack of evidence.
-const STARVED: &str = "stalls of the machine excused";
 /// The maximum number of refused writes that are described in detail. All are counted.
 const MAX_DESCRIBED: usize = 100;
 
@@ -137,7 +135,7 @@ fn judge(log: &Log, quorums: &Quorums) -> Writable {
     if violations.is_empty() && is_past_limit {
         found.not_judged = Some(format!("more than {MAX_TRACKED} faults were in effect at once"));
     } else if violations.is_empty() {
-        found.not_judged = lack_of_evidence(log, quorums, &found, outside_bursts);
+        require_evidence(log, quorums, &mut found, outside_bursts);
     }
     found
 }
@@ -154,18 +152,20 @@ pub fn judged(
     log.writes.iter().map(judge).collect()
 }
 
-/// Returns why the judged writes are too few to show availability, if they are.
-fn lack_of_evidence(log: &Log, quorums: &Quorums, found: &Writable, writes: u64) -> Option<String> {
+/// Leaves availability unjudged if the judged writes are too few to show it.
+fn require_evidence(log: &Log, quorums: &Quorums, found: &mut Writable, writes: u64) {
     let percent = stalled_percent(log, quorums);
     if percent > MAX_STALLED_PERCENT {
-        return Some(format!("{STARVED} {percent}% of the time"));
+        found.starved = true;
+        found.not_judged = Some(format!("stalls of the machine excused {percent}% of the time"));
+    } else if let Some(mut why) = too_few(found.judged_count, writes) {
+        let stalled: u64 = found.stalled.values().sum();
+        found.starved = too_few(found.judged_count + stalled, writes).is_none();
+        if found.starved {
+            why += &format!(", and stalls of the machine excused {stalled} more");
+        }
+        found.not_judged = Some(why);
     }
-    let why = too_few(found.judged_count, writes)?;
-    let stalled: u64 = found.stalled.values().sum();
-    if too_few(found.judged_count + stalled, writes).is_none() {
-        return Some(format!("{why}, and {STARVED} {stalled} more"));
-    }
-    Some(why)
 }
 
 /// Returns why `judged` of `writes` are too few, if they are.

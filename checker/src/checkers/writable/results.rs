@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{ErrorKind, Excuse, STARVED};
+use super::{ErrorKind, Excuse};
 use crate::{history::Value, verdict::Verdict};
 
 /// The results of the availability checker.
@@ -13,6 +13,9 @@ use crate::{history::Value, verdict::Verdict};
 pub struct Writable {
     /// Why availability was not judged, if it was not.
     pub not_judged: Option<String>,
+    /// Whether stalls of the machine are the cause of that.
+    #[serde(skip)]
+    pub starved: bool,
     /// The number of writes that were required to succeed.
     pub judged_count: u64,
     /// The number of the other writes, by their first excuse.
@@ -82,7 +85,7 @@ impl Writable {
 
     /// Whether availability was not judged because the machine stalled too often.
     pub fn is_starved(&self) -> bool {
-        self.not_judged.as_ref().is_some_and(|why| why.contains(STARVED))
+        self.starved
     }
 
     /// Returns why the history does not show a recovery from overload, although it has no

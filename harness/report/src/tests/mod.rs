@@ -206,18 +206,18 @@ fn writes_that_were_not_judged_are_reported_with_the_cause() {
 #[test]
 fn starved_campaign_names_a_lower_rate() {
     let events = events(false);
-    let text = |why, cause: &str, rate| {
+    let text = |starved, cause: &str, rate| {
         let mut results = Results { rate, time_limit_s: 10, ..results(&events, &[]) };
         let stalled = [(cause.to_owned(), 2)].into();
-        results.judged.always_writable = Some(Writable { stalled, ..Writable::unjudged(why) });
+        let writable = Writable { starved, stalled, ..Writable::unjudged("too few writes") };
+        results.judged.always_writable = Some(writable);
         report(&events, &results, PlatformKind::Proxy).0.lines(false, false).join("\n")
     };
-    let starved = "stalls of the machine excused 90% of the time";
-    assert!(text(starved, "cpu-wait", 400).contains("try --rate 100, or"));
-    assert!(text(starved, "cpu-wait", 60).contains("try --rate 15 --time-limit 60s, or"));
-    assert!(text(starved, "cpu-wait", 15).contains("try a machine with less load"));
-    assert!(!text(starved, LOW_DISK, 400).contains("remedy"));
-    assert!(!text("it snowed", "cpu-wait", 400).contains("remedy"));
+    assert!(text(true, "cpu-wait", 400).contains("try --rate 100, or"));
+    assert!(text(true, "cpu-wait", 60).contains("try --rate 15 --time-limit 60s, or"));
+    assert!(text(true, "cpu-wait", 15).contains("try a machine with less load"));
+    assert!(!text(true, LOW_DISK, 400).contains("remedy"));
+    assert!(!text(false, "cpu-wait", 400).contains("remedy"));
 }
 
 #[test]
