@@ -111,7 +111,7 @@ pub use cartwheel_protocol::{
     limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_SKU, MAX_VALUE},
     membership::bootstrap::NewCluster,
     object::Addition,
-    request::Refusal,
+    request::{CartLimit, Refusal},
     vector_clock::Dot,
 };
 /// The pool of memory for transfers, which the HTTP API shares with the RPC server.

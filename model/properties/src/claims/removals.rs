@@ -3,9 +3,8 @@
 use cartwheel_protocol::{
     Effect, Input,
     id::AddId,
-    limits::MAX_REMOVALS,
     record::Storage,
-    request::{Operation, Refusal, Response},
+    request::{CartLimit, Operation, Response},
 };
 
 use super::{Step, require, step::object_of};
@@ -16,11 +15,10 @@ impl<S: Storage> Step<'_, S> {
     pub(super) fn check_removal_limits(&self) -> Result<(), Violation> {
         let Input::Request { request, .. } = self.input else { return Ok(()) };
         let Operation::Change { cancel, add, .. } = &request.operation else { return Ok(()) };
-        let full = Response::Refused(Refusal::CartFull(MAX_REMOVALS));
-        let is_refused = self
-            .effects
-            .iter()
-            .any(|effect| matches!(effect, Effect::Reply { response, .. } if *response == full));
+        let is_refused = self.effects.iter().any(|effect| {
+            matches!(effect, Effect::Reply { response: Response::Refused(refusal), .. }
+                if refusal.cart_limit() == Some(CartLimit::Removals))
+        });
         let key = self.view.place(request.key.clone());
         let before = self.written.iter().find(|(written, _)| *written == key);
         if !is_refused && before.is_none() {
