@@ -58,15 +58,6 @@ impl ControlIo {
         }
     }
 
-    /// Stops this process, because a newer incarnation has superseded it.
-    pub(super) fn displace(&mut self, newer: &LastSeenIncarnation) {
-        self.failure = Some(format!(
-            "peers have seen a newer incarnation of this node, which this store lacks: {newer}. \
-             Either another process runs as this node, or this store is an old copy; see \"An old \
-             copy of a store has served\" in docs/how-to/recovery.md"
-        ));
-    }
-
     pub(super) fn check_reachability(&mut self, at_peer: RowDigest) {
         if self.reachability.is_confirmed() {
             return;
@@ -145,13 +136,6 @@ impl Io for ControlIo {
         if self.parts.joins_without_zone && self.failure.is_none() {
             self.failure = staging::missing_zone(self.parts.me, &self.parts.membership);
         }
-        for effect in effects.iter() {
-            if let MemberEffect::Displaced(newer) = effect {
-                self.displace(newer);
-            } else if let MemberEffect::Disagrees { node, epoch } = effect {
-                self.log_disagreement(*node, *epoch);
-            }
-        }
         if self.failure.is_some() {
             // The effects are dropped as in a crash, so no peer learns of a refused join.
             effects.clear();
@@ -201,5 +185,17 @@ impl Io for ControlIo {
             tracing::debug!(was_false, "{}", self.named(&input));
             self.publish();
         }
+    }
+
+    fn displace(&mut self, newer: &LastSeenIncarnation) {
+        self.failure = Some(format!(
+            "peers have seen a newer incarnation of this node, which this store lacks: {newer}. \
+             Either another process runs as this node, or this store is an old copy; see \"An old \
+             copy of a store has served\" in docs/how-to/recovery.md"
+        ));
+    }
+
+    fn report_disagreement(&mut self, peer: NodeId, epoch: Epoch) {
+        self.log_disagreement(peer, epoch);
     }
 }

@@ -6,6 +6,7 @@ use cartwheel_protocol::{
     Input,
     id::NodeId,
     membership::{LastSeenIncarnation, MemberEffects, MemberInput, MemberMessage, Membership},
+    view::Epoch,
 };
 
 use super::Incarnations;
@@ -49,8 +50,7 @@ pub trait Io {
     /// Returns the membership state machine.
     fn membership(&self) -> &Membership;
 
-    /// Runs one step of membership, and itself handles the effects `Displaced` and `Disagrees`.
-    /// Once the node must stop, steps have no effects.
+    /// Runs one step of membership. Once the node must stop, steps have no effects.
     fn step(&mut self, input: MemberInput, effects: &mut MemberEffects);
 
     /// Returns the incarnations that handshakes announce and verify.
@@ -74,4 +74,10 @@ pub trait Io {
 
     /// Gives an input to every shard. A view also applies to the node's clock and handshakes.
     fn notify_shards(&mut self, input: Input);
+
+    /// Stops the node, because a newer incarnation has superseded this one.
+    fn displace(&mut self, newer: &LastSeenIncarnation);
+
+    /// Tells the operator that a peer has another layout in this epoch.
+    fn report_disagreement(&mut self, peer: NodeId, epoch: Epoch);
 }

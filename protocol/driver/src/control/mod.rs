@@ -189,6 +189,11 @@ impl Control {
         let mut next = Some(input);
         while let Some(input) = next {
             io.step(input, &mut effects);
+            // A displaced node stops as in a crash, so the other effects of its step are lost.
+            let is_displaced = |effect: &MemberEffect| matches!(effect, MemberEffect::Displaced(_));
+            if effects.iter().any(is_displaced) {
+                effects.retain(is_displaced);
+            }
             inputs.extend(effects.drain(..).filter_map(|effect| self.execute(effect, io)));
             next = inputs.pop_front();
         }
@@ -209,8 +214,8 @@ impl Control {
                 io.notify_shards(Input::Suspect { node, suspected });
             }
             MemberEffect::Addresses => self.dial(io),
-            // `Io::step` has handled these.
-            MemberEffect::Displaced(_) | MemberEffect::Disagrees { .. } => {}
+            MemberEffect::Displaced(newer) => io.displace(&newer),
+            MemberEffect::Disagrees { node, epoch } => io.report_disagreement(node, epoch),
             MemberEffect::SetTimer { timer, after_ms } => {
                 self.timers.insert(timer, io.now() + Duration::from_millis(after_ms.into()));
             }

@@ -54,6 +54,8 @@ pub(crate) struct Duties {
     pub(crate) new_peer: Option<NodeId>,
     /// Whether the current call must also save the peers' incarnations, if that is due.
     saves_peers: bool,
+    /// Whether the current call must stop the process.
+    is_displaced: bool,
     /// What the shards must know.
     wanted: ShardState,
     /// What they were given.
@@ -171,7 +173,8 @@ impl Checks<'_> {
             MemberEffect::ReadClock { asker } => {
                 duties.inputs.push(MemberInput::Clock { asker, now_ms });
             }
-            MemberEffect::Displaced(_) | MemberEffect::Disagrees { .. } => {}
+            MemberEffect::Displaced(_) => duties.is_displaced = true,
+            MemberEffect::Disagrees { .. } => {}
         }
     }
 
@@ -271,7 +274,9 @@ impl Checks<'_> {
 
         let missed = duties.inputs.drain(..).find(|it| makes_a_difference(&process.membership, it));
         let unsent = duties.messages.drain(..).find(|(to, _)| process.connected.contains_key(to));
-        let mistake = if let Some(input) = missed {
+        let mistake = if duties.is_displaced {
+            "goes on although it is displaced".to_owned()
+        } else if let Some(input) = missed {
             format!("misses the step in which it {}", describe_input(&input))
         } else if let Some((to, message)) = unsent {
             format!("does not send {message} to {to}")

@@ -14,6 +14,7 @@ use cartwheel_protocol::{
         LastSeenIncarnation, MemberEffect, MemberEffects, MemberInput, MemberMessage, MemberTimer,
         Membership,
     },
+    view::Epoch,
 };
 
 use crate::{
@@ -138,13 +139,6 @@ impl ControlIo<'_> {
         } else if let MemberEffect::SetTimer { after_ms, .. } = effect {
             // Nodes whose timers are due together run in the order in which they have set them.
             cluster.wake_control(self.run, cluster.now_us + u64::from(*after_ms) * 1_000);
-        } else if let MemberEffect::Displaced(newer) = effect {
-            self.displaced_by = Some(newer.clone());
-        } else if let MemberEffect::Disagrees { node, epoch } = effect {
-            let name = &cluster.hosts[host].member.name;
-            cluster
-                .unexpected_errors
-                .push(format!("{name} and {node} have two layouts in {epoch:?}"));
         }
     }
 }
@@ -275,6 +269,16 @@ impl Io for ControlIo<'_> {
         }
         self.cluster.notify_shards(host, &input);
     }
+
+    fn displace(&mut self, newer: &LastSeenIncarnation) {
+        self.displaced_by = Some(newer.clone());
+    }
+
+    fn report_disagreement(&mut self, peer: NodeId, epoch: Epoch) {
+        let name = &self.cluster.hosts[self.run.host].member.name;
+        let error = format!("{name} and {peer} have two layouts in {epoch:?}");
+        self.cluster.unexpected_errors.push(error);
+    }
 }
 
 #[cfg(test)]
@@ -331,6 +335,10 @@ mod tests {
             io.notify_shards(Input::Connection { node: PEER, is_open: false });
         });
         detects("dials {}", |io| io.set_peers(&BTreeMap::new()));
+        detects("goes on", |io| {
+            let newer = io.incarnations().last(PEER).expect("they have met");
+            io.note_effect(&MemberEffect::Displaced(newer));
+        });
     }
 
     #[test]
