@@ -91,3 +91,26 @@ has_power_loss() {
     echo "skipped: power needs root, mkfs.ext4 and loop devices"
     return 1
 }
+
+# can_test NEED
+# Succeeds if the tests marked `#[ignore = "needs NEED"]` can run here. Otherwise it prints that
+# they are skipped. A need without a case counts as met, so that its tests run or fail.
+can_test() {
+    case $1 in
+    "a kernel network") has_kernel_network ;;
+    "a user namespace") unshare --user nft --version ;;
+    cachestat)
+        printf '6.5\n%s\n' "$(uname -r)" | sort --check --version-sort &&
+            stat --file-system --format %T "${CARGO_TARGET_DIR:-target}" | grep -E 'ext|xfs'
+        ;;
+    FUSE) can_test mounts && true </dev/fuse ;;
+    git) git --version ;;
+    "GNU tools") ps --version && setsid --version && timeout --version ;;
+    Linux) [ "$(uname)" = Linux ] ;;
+    "loop devices") can_test mounts && has_power_loss ;;
+    mounts) unshare --mount mount -t tmpfs tmpfs /tmp ;;
+    setpriv) setpriv --bounding-set=-sys_ptrace unshare --net nft list tables ;;
+    esac >/dev/null 2>&1 && return
+    echo "skipped: the tests that need $1"
+    return 1
+}

@@ -6,7 +6,6 @@ mod isolation;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    io::{Write as _, stderr},
     path::Path,
     process::{Command, Output},
 };
@@ -163,21 +162,6 @@ fn unlisted_page_is_found() {
     assert_eq!(unlisted_pages(&pages, index), ["docs/README.md does not list docs/x/b.md"]);
 }
 
-/// Whether `.ci/docs` can run on this machine. If not, prints the reason.
-fn can_run_blocks() -> bool {
-    let has = |program| {
-        Command::new(program).arg("--version").output().is_ok_and(|output| output.status.success())
-    };
-    let programs = ["bash", "ps", "setsid", "timeout"];
-    let can_run = cfg!(target_os = "linux") && programs.into_iter().all(has);
-    if !can_run {
-        // libtest hides what a passing test prints with `eprintln!`.
-        writeln!(stderr(), "skipped: .ci/docs needs Linux with {}", programs.join(", "))
-            .expect("standard error is open");
-    }
-    can_run
-}
-
 /// Runs `.ci/docs` on one page. This returns only when no process has the output pipes open, so a
 /// background process that outlives the page shows up in the output.
 fn run_blocks(page: &str, timeout: &str) -> Output {
@@ -192,10 +176,8 @@ fn run_blocks(page: &str, timeout: &str) -> Output {
 }
 
 #[test]
+#[ignore = "needs GNU tools"]
 fn only_marked_blocks_run_and_they_share_a_shell() {
-    if !can_run_blocks() {
-        return;
-    }
     let page = "```sh test\nx=1\n```\n```sh nightly\nfalse\n```\n```sh\nfalse\n```\n\
         ```sh test exit=1\nfalse\ntrue\nfalse\n```\n\
         ```sh test\n[ $x = 1 ]\ncartwheel --version\n```\n";
@@ -205,10 +187,8 @@ fn only_marked_blocks_run_and_they_share_a_shell() {
 }
 
 #[test]
+#[ignore = "needs GNU tools"]
 fn failing_block_is_named_and_its_processes_are_stopped() {
-    if !can_run_blocks() {
-        return;
-    }
     for (block, timeout, error) in [
         ("\nfalse; true", "1m", "page.md:4: this block exited with 1"),
         ("\nfalse && true", "1m", "page.md:4: this block exited with 1"),

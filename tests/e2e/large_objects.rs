@@ -6,7 +6,6 @@
 
 use std::{
     fs,
-    io::{Write as _, stderr},
     time::{Duration, Instant},
 };
 
@@ -126,13 +125,9 @@ fn options() -> Options {
 }
 
 #[tokio::test]
-#[ignore = "writes gigabytes and takes minutes"]
+#[ignore = "writes gigabytes and takes minutes, on Linux"]
 async fn large_objects_are_written_apart_merged_read_and_emptied_within_the_budget() {
-    if cfg!(not(target_os = "linux")) {
-        writeln!(stderr(), "skipped: measuring peak memory needs Linux").expect("it is open");
-        return;
-    }
-
+    assert_eq!(std::env::consts::OS, "linux", "measuring peak memory needs Linux");
     let mut stage = Stage::start().await;
     stage.write_apart().await;
     stage.check("written").await;

@@ -1,6 +1,6 @@
 //! Campaigns with fixed schedules: membership changes, lost and corrupt disks, and reap rounds.
 
-use std::{fs, io::Write, path::Path};
+use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
@@ -116,7 +116,7 @@ fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
 }
 
 #[test]
-#[ignore = "slow: runs a live campaign"]
+#[ignore = "needs mounts; slow: runs a live campaign"]
 fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() {
     let store = tempfile::tempdir().expect("a directory");
     // Each run of n5 needs up to two seconds to measure and log a change, once it has started.
@@ -135,12 +135,6 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
         .output()
         .expect("it runs");
     let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.code() == Some(254) && said.contains("disk-full needs a disk of its own") {
-        // libtest shows nothing that a passing test prints.
-        let skipped = format!("skipped: {said}");
-        std::io::stderr().write_all(skipped.as_bytes()).expect("standard error takes it");
-        return;
-    }
     assert_eq!(output.status.code(), Some(0), "{said}");
     let latest = store.path().join("latest");
     let results = fs::read(latest.join("results.json")).expect("results");

@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    io::Write as _,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::Path,
     process::Command,
@@ -124,21 +123,21 @@ duration = "500ms"
 const COMMANDS: &str = "--time-limit 4s --nemesis command --fault-every 1s";
 
 /// Runs a campaign with kills.
-fn campaign(dir: &Path, target: &str) -> Option<(i32, String)> {
+fn campaign(dir: &Path, target: &str) -> (i32, String) {
     let flags = "--time-limit 5s --nemesis kill --fault-every 1s --add-fraction 0.8";
     campaign_with(dir, target, flags)
 }
 
 /// Runs [`TWO_WIPES`] on a [`SET`] that writes to these disks.
-fn campaign_with_wipes(dir: &Path, copies: &str) -> Option<(i32, String)> {
+fn campaign_with_wipes(dir: &Path, copies: &str) -> (i32, String) {
     let schedule = dir.join("schedule.json");
     fs::write(&schedule, TWO_WIPES).expect("a file");
     let flags = format!("--schedule {} --add-fraction 0.8 --timeout 1s", schedule.display());
     campaign_with(dir, &SET.replace("COPIES", copies), &flags)
 }
 
-/// Runs a campaign. Returns its exit code and output, or `None` without namespaces.
-fn campaign_with(dir: &Path, target: &str, flags: &str) -> Option<(i32, String)> {
+/// Runs a campaign. Returns its exit code and output.
+fn campaign_with(dir: &Path, target: &str, flags: &str) -> (i32, String) {
     let file = dir.join("toy.toml").display().to_string();
     fs::write(&file, target).expect("a file");
     let store = dir.join("store").display().to_string();
@@ -146,24 +145,19 @@ fn campaign_with(dir: &Path, target: &str, flags: &str) -> Option<(i32, String)>
     let mut arguments: Vec<_> = flags.split(' ').collect();
     arguments.extend(["--target", &file, "--store", &store]);
     let (code, said) = cartwheel(&arguments);
-    if code == 254 && (said.contains("error: --target: ") || said.contains("not on PATH")) {
-        let (_, reason) = said.split_once("error: ").expect("a refusal has a reason");
-        // libtest shows nothing that a passing test prints.
-        writeln!(std::io::stderr(), "skipped: {reason}").expect("standard error is writable");
-        return None;
-    }
     for pid in fs::read_to_string(dir.join("pids")).expect(&said).lines() {
         // A zombie has no namespace.
         assert!(!Path::new(&format!("/proc/{pid}/ns/net")).exists(), "{pid} is left");
     }
-    Some((code, said))
+    (code, said)
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn durable_store_is_valid_in_what_can_be_judged() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = TARGET.replace("RESTART", r#"touch "peer:7000?.txt""#);
-    let Some((code, said)) = campaign(dir.path(), &target) else { return };
+    let (code, said) = campaign(dir.path(), &target);
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("3 nodes of toy") && said.contains("not judged"), "{said}");
     assert_eq!(said.matches('✓').count(), 4, "{said}");
@@ -172,7 +166,7 @@ fn durable_store_is_valid_in_what_can_be_judged() {
 }
 
 #[test]
-#[ignore = "slow: three campaigns, which other tests would stall"]
+#[ignore = "needs a kernel network; slow: three campaigns, which other tests would stall"]
 fn outage_fails_an_sla_and_a_limit_on_write_gaps_on_an_idle_machine() {
     // The store refuses everything for most of the campaign, but stays linearizable.
     let refuse = r#"[ ! -f $TARGET_DIR/down ] || { echo '{"type":"fail"}'; continue; }"#;
@@ -188,17 +182,17 @@ fn outage_fails_an_sla_and_a_limit_on_write_gaps_on_an_idle_machine() {
     ] {
         let flags = format!("--time-limit 7s --nemesis command --fault-every 2s {flag}");
         let dir = tempfile::tempdir().expect("a directory");
-        let Some((code, said)) = campaign_with(dir.path(), &target, &flags) else { return };
+        let (code, said) = campaign_with(dir.path(), &target, &flags);
         assert!(code == expected && said.contains(line), "{said}");
     }
 }
 
 #[test]
-#[ignore = "slow: runs a live campaign"]
+#[ignore = "needs a kernel network; slow: runs a live campaign"]
 fn store_that_forgets_on_restart_is_invalid_and_its_report_shows_how() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = TARGET.replace("RESTART", "rm -f ../carts/cart-? ../carts/cart-??; echo forgot");
-    let Some((code, said)) = campaign(dir.path(), &target) else { return };
+    let (code, said) = campaign(dir.path(), &target);
     assert!(code == 1 && said.contains("were lost"), "{said}");
 
     let run = dir.path().join("store/latest");
@@ -214,10 +208,10 @@ fn store_that_forgets_on_restart_is_invalid_and_its_report_shows_how() {
 }
 
 #[test]
-#[ignore = "slow: runs a live campaign"]
+#[ignore = "needs a kernel network; slow: runs a live campaign"]
 fn set_on_two_disks_survives_wipes_and_claims_nothing_about_removals() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some((code, said)) = campaign_with_wipes(dir.path(), "$NODE_NAME $next") else { return };
+    let (code, said) = campaign_with_wipes(dir.path(), "$NODE_NAME $next");
     assert!(code == 0 && said.contains("VALID: set workload"), "{said}");
     assert!(said.contains("1 command, 2 wipe") && !said.contains("restarted"), "{said}");
     assert!(!said.contains("✓ no removed item"), "{said}");
@@ -231,14 +225,15 @@ fn set_on_two_disks_survives_wipes_and_claims_nothing_about_removals() {
 }
 
 #[test]
-#[ignore = "slow: runs a live campaign"]
+#[ignore = "needs a kernel network; slow: runs a live campaign"]
 fn set_that_acknowledges_from_one_disk_is_invalid() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some((code, said)) = campaign_with_wipes(dir.path(), "$NODE_NAME") else { return };
+    let (code, said) = campaign_with_wipes(dir.path(), "$NODE_NAME");
     assert!(code == 1 && said.contains("were lost"), "{said}");
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn no_second_disk_is_wiped_while_a_wiped_node_has_exited() {
     let dir = tempfile::tempdir().expect("a directory");
     let schedule = dir.path().join("schedule.json");
@@ -251,12 +246,12 @@ fn no_second_disk_is_wiped_while_a_wiped_node_has_exited() {
         .replace("exec sleep", "test ! -f $TARGET_DIR/healed; touch up; exec sleep")
         .replace("ready = 'true'", "ready = 'test -f up'\nquiet = 'true'\nmay_lose_disks = 1");
     let flags = format!("--schedule {}", schedule.display());
-    let Some((code, said)) = campaign_with(dir.path(), &target, &flags) else { return };
+    let (code, said) = campaign_with(dir.path(), &target, &flags);
     assert!(code != 0 && said.contains("1 command, 1 wipe"), "{said}");
 }
 
 /// Runs a campaign with `wipe` on [`REGISTERS`], whose nodes run `start` before they sleep.
-fn wipe_registers(dir: &Path, start: &str) -> Option<(i32, String)> {
+fn wipe_registers(dir: &Path, start: &str) -> (i32, String) {
     let start = format!("{start}; touch up; sleep 600 & wait");
     let target = REGISTERS.replace("exec sleep 600", &start);
     let target = target.replace("'true'", "'test -f up'\nquiet = 'true'\nmay_lose_disks = 1");
@@ -264,34 +259,38 @@ fn wipe_registers(dir: &Path, start: &str) -> Option<(i32, String)> {
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn wipe_is_refused_if_the_directories_have_only_a_log() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some((code, said)) = wipe_registers(dir.path(), ":") else { return };
+    let (code, said) = wipe_registers(dir.path(), ":");
     assert!(code == 254 && said.contains("wipe would not affect the data of toy"), "{said}");
     assert!(said.contains("n1, n2 and n3 still returned a key"), "{said}");
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn wipe_is_refused_if_the_data_goes_elsewhere_only_at_a_shutdown() {
     let dir = tempfile::tempdir().expect("a directory");
     let start = r#"[ -f ../saved ] || rm -f ../marker-*; trap "touch ../saved" TERM"#;
-    let Some((code, said)) = wipe_registers(dir.path(), start) else { return };
+    let (code, said) = wipe_registers(dir.path(), start);
     assert!(code == 254 && said.contains("still returned a key"), "{said}");
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn verdict_is_unknown_if_the_store_does_not_start_on_emptied_directories() {
     let dir = tempfile::tempdir().expect("a directory");
     let start = "mkdir $TARGET_DIR/once-$NODE_NAME";
-    let Some((code, said)) = wipe_registers(dir.path(), start) else { return };
+    let (code, said) = wipe_registers(dir.path(), start);
     assert!(code == 2 && said.contains("cannot prove that wipe would affect"), "{said}");
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn partition_of_nodes_that_exchange_no_packets_is_explained() {
     let dir = tempfile::tempdir().expect("a directory");
     let flags = "--time-limit 4s --nemesis partition --fault-every 1s";
-    let Some((code, said)) = campaign_with(dir.path(), REGISTERS, flags) else { return };
+    let (code, said) = campaign_with(dir.path(), REGISTERS, flags);
     assert!(
         code == 2 && said.contains("matched no packet") && !said.contains("another seed"),
         "{said}"
@@ -299,58 +298,53 @@ fn partition_of_nodes_that_exchange_no_packets_is_explained() {
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn store_with_only_get_and_put_is_valid_as_a_register() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = REGISTERS.replace("BEGIN", "true");
-    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    let (code, said) = campaign_with(dir.path(), &target, COMMANDS);
     assert!(code == 0 && said.contains("VALID: register workload"), "{said}");
     assert!(!said.contains("restarted"), "{said}");
 }
 
 #[test]
-#[ignore = "slow: runs a live campaign"]
+#[ignore = "needs a kernel network; slow: runs a live campaign"]
 fn register_that_a_command_makes_forget_is_invalid() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = REGISTERS.replace("BEGIN", "rm -f ../register-*");
-    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    let (code, said) = campaign_with(dir.path(), &target, COMMANDS);
     assert!(code == 1 && said.contains("not linearizable"), "{said}");
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn failed_command_is_healed_and_makes_the_verdict_unknown() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = REGISTERS.replace("BEGIN", "echo no-such-table; exit 3");
-    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    let (code, said) = campaign_with(dir.path(), &target, COMMANDS);
     assert!(code == 2 && said.contains("no-such-table"), "{said}");
     assert!(dir.path().join("healed").exists());
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn failed_heal_makes_the_verdict_unknown_even_if_its_repetition_succeeds() {
     let dir = tempfile::tempdir().expect("a directory");
     let heal = r#"[ -f tried ] || { touch tried; printf "\033[2J ##[error]"; exit 3; }"#;
     let target = REGISTERS.replace("BEGIN", "true").replace("touch $TARGET_DIR/healed", heal);
-    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    let (code, said) = campaign_with(dir.path(), &target, COMMANDS);
     assert!(code == 2 && said.contains("the nemesis failed"), "{said}");
     assert!(!said.contains('\u{1b}') && !said.contains("##["), "{said:?}");
 }
 
 #[test]
+#[ignore = "needs a user namespace"]
 fn error_without_user_namespaces_names_the_remedy() {
-    // A user without a mapping cannot create another user namespace.
-    let unmapped = |program| {
-        let mut command = Command::new("unshare");
-        command.args(["--user", program]);
-        command
-    };
-    if !unmapped("nft").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        let reason = "this test needs Linux, nft and a user namespace";
-        writeln!(std::io::stderr(), "skipped: {reason}").expect("standard error is writable");
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("toy.toml"), REGISTERS).expect("a file");
-    let mut command = unmapped(env!("CARGO_BIN_EXE_cartwheel"));
+    // A user without a mapping cannot create another user namespace.
+    let mut command = Command::new("unshare");
+    command.args(["--user", env!("CARGO_BIN_EXE_cartwheel")]);
     command.args(["campaign", "--target", "toy.toml"]).current_dir(&dir);
     let output = command.output().expect("it runs");
     let said = String::from_utf8_lossy(&output.stderr);
@@ -359,20 +353,22 @@ fn error_without_user_namespaces_names_the_remedy() {
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn broken_adapter_is_refused_before_the_workload() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = TARGET.replace("RESTART", ":").replace(r#"'{"type":"ok"}'"#, "done");
-    let Some((code, said)) = campaign(dir.path(), &target) else { return };
+    let (code, said) = campaign(dir.path(), &target);
     assert!(code == 254 && said.contains("with 'done'"), "{said}");
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn adapter_that_breaks_the_protocol_later_is_named_in_every_report() {
     let dir = tempfile::tempdir().expect("a directory");
     let once = "case $key in register-*) mkdir once && echo hello;; esac; case $request in";
     let target = REGISTERS.replace("case $request in", once);
     let flags = "--time-limit 2s --nemesis none";
-    let Some((code, said)) = campaign_with(dir.path(), &target, flags) else { return };
+    let (code, said) = campaign_with(dir.path(), &target, flags);
     assert!(code == 2 && said.contains("broke the line protocol"), "{said}");
 
     for name in ["summary.md", "junit.xml", "report.html", "results.json", "history.jsonl"] {
@@ -384,14 +380,16 @@ fn adapter_that_breaks_the_protocol_later_is_named_in_every_report() {
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn store_that_does_not_start_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = TARGET.replace("RESTART", "touch $TARGET_DIR/pids; exit 3");
-    let Some((code, said)) = campaign(dir.path(), &target) else { return };
+    let (code, said) = campaign(dir.path(), &target);
     assert!(code == 254 && said.contains("toy did not start"), "{said}");
 }
 
 #[test]
+#[ignore = "needs a kernel network"]
 fn commands_run_as_the_user_or_the_error_says_why_not() {
     for (user, mode, as_root, otherwise) in [
         ("nobody", 0o755, "running as nobody", "needs root"),
@@ -405,31 +403,22 @@ fn commands_run_as_the_user_or_the_error_says_why_not() {
         let is_root = fs::metadata(&dir).expect("an owner").uid() == 0;
         let target = TARGET.replace("RESTART", "touch data; echo running as $(id -un); exit 3");
         let target = format!("user = '{user}'{target}");
-        let Some((code, said)) = campaign(dir.path(), &target) else { return };
+        let (code, said) = campaign(dir.path(), &target);
         assert!(code == 254 && said.contains(if is_root { as_root } else { otherwise }), "{said}");
     }
 }
 
 #[test]
+#[ignore = "needs setpriv"]
 fn daemon_in_a_container_sees_no_web_proxy_and_gets_signals() {
-    let in_container = |program| {
-        let mut command = Command::new("setpriv");
-        command.args(["--bounding-set=-sys_ptrace", "--inh-caps=-sys_ptrace", program]);
-        command
-    };
-    let probe = in_container("unshare").args(["--net", "nft", "list", "tables"]).output();
-    if !probe.is_ok_and(|output| output.status.success()) {
-        let reason = "this test needs Linux, root, setpriv and nft";
-        writeln!(std::io::stderr(), "skipped: {reason}").expect("standard error is writable");
-        return;
-    }
-
     let dir = tempfile::tempdir_in("/tmp").expect("a directory");
     fs::set_permissions(&dir, fs::Permissions::from_mode(0o777)).expect("permissions");
     let prepare = "setsid sleep 600 & echo $! >$TARGET_DIR/pid; echo proxy ${http_proxy-unset}";
     let target = format!("user = 'nobody'\nprepare = '{prepare}; exit 3'{REGISTERS}");
     fs::write(dir.path().join("toy.toml"), target).expect("a file");
-    let mut command = in_container(env!("CARGO_BIN_EXE_cartwheel"));
+    let mut command = Command::new("setpriv");
+    command.args(["--bounding-set=-sys_ptrace", "--inh-caps=-sys_ptrace"]);
+    command.arg(env!("CARGO_BIN_EXE_cartwheel"));
     command.args(["campaign", "--target", "toy.toml"]).current_dir(&dir);
     let output = command.env("http_proxy", "http://127.0.0.1:9").output().expect("it runs");
 

@@ -1,6 +1,6 @@
 //! Verdicts survive interrupts, time limits and full disks.
 
-use std::{fs, io::Write as _, path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use crate::{command::cartwheel, running::Running};
 
@@ -9,8 +9,8 @@ fn start(line: &str, dir: &Path) -> Running {
 }
 
 /// Runs a campaign whose `--store` is a tmpfs of `size` with `used_mib` of other files. Returns its
-/// exit code and output, followed by its `summary.md`, or `None` if nothing can be mounted.
-fn campaign_on_disk(size: &str, used_mib: u32, flags: &str) -> Option<(Option<i32>, String)> {
+/// exit code and output, followed by its `summary.md`.
+fn campaign_on_disk(size: &str, used_mib: u32, flags: &str) -> (Option<i32>, String) {
     let store = tempfile::tempdir().expect("a directory");
     let script = format!(
         r#"mount -t tmpfs -o size={size} tmpfs "$1" || exit
@@ -23,19 +23,16 @@ fn campaign_on_disk(size: &str, used_mib: u32, flags: &str) -> Option<(Option<i3
     );
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", &script, env!("CARGO_BIN_EXE_cartwheel")]);
-    let output = command.arg(store.path()).output().ok();
-    let Some(output) = output.filter(|output| output.stdout.starts_with(b"mounted")) else {
-        // libtest shows nothing that a passing test prints.
-        writeln!(std::io::stderr(), "skipped: a small disk needs root on Linux").expect("written");
-        return None;
-    };
-    Some((output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned()))
+    let output = command.arg(store.path()).output().expect("unshare runs");
+    assert!(output.stdout.starts_with(b"mounted"), "{output:?}");
+    (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn violation_is_reported_although_the_history_fills_the_disk() {
     let flags = "--on simulator --workload lww-cart --nemesis none --seed 7 --time-limit 10s";
-    let Some((code, said)) = campaign_on_disk("2m", 0, flags) else { return };
+    let (code, said) = campaign_on_disk("2m", 0, flags);
     assert_eq!(code, Some(1), "{said}");
     assert!(
         said.contains("history.jsonl was not written") && said.contains("### INVALID"),
@@ -44,11 +41,11 @@ fn violation_is_reported_although_the_history_fills_the_disk() {
 }
 
 #[test]
-#[ignore = "slow: runs a live campaign"]
+#[ignore = "needs mounts; slow: runs a live campaign"]
 fn nearly_full_disk_makes_the_sound_store_unknown() {
     let flags = "--nodes 3 --nemesis none --seed 1 --rate 100 --time-limit 3s --quiet-within 2s \
         --node-option engine=sled --node-option free-space-reserve=60MiB";
-    let Some((code, said)) = campaign_on_disk("256m", 200, flags) else { return };
+    let (code, said) = campaign_on_disk("256m", 200, flags);
     assert_eq!(code, Some(2), "{said}");
     assert!(said.contains("disk was nearly full"), "{said}");
 }

@@ -213,12 +213,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs loop devices"]
     fn power_loss_keeps_synced_writes_and_a_full_disk_and_drops_the_rest() {
-        if let Err(why) = DiskKind::Ext4.prepare() {
-            // libtest hides what a passing test prints with `eprintln!`.
-            writeln!(io::stderr(), "skipped: {why:#}").expect("standard error is open");
-            return;
-        }
+        DiskKind::Ext4.prepare().expect("this machine has loop devices");
         let dir = tempfile::tempdir().expect("a directory");
         let at = dir.path().join("n1");
         fs::create_dir(&at).expect("a mount point");
