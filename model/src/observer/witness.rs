@@ -35,6 +35,8 @@ cartwheel_args::named_enum! {
         ChangeMerged = "an owner merges a cart's change",
         /// An owner asked for the whole object, because it lacked the base of a cart's change.
         BaseLacked = "an owner lacks the base of a cart's change",
+        /// An owner asked for a whole register, because it lacked the entries that a delta omits.
+        DeltaLacked = "an owner lacks the base of a register's delta",
         /// An owner refused a cart's change from before a reap round.
         ChangeFenced = "a reap round fences a cart's change",
         /// A node stored one key as an owner and another as a fallback.
@@ -174,8 +176,8 @@ impl Witness {
         }
     }
 
-    /// Returns the step of a transfer (rule H4) or the response to a cart's change (rule V3) that
-    /// an effect of an input is, if any.
+    /// Returns the step of a transfer (rule H4) or the response to a delta (rule V3) that an
+    /// effect of an input is, if any.
     pub(crate) fn of_effect(input: Option<&Input>, effect: &Effect) -> Option<Self> {
         let input = input?;
         let received =
@@ -190,7 +192,8 @@ impl Witness {
         }
         let Effect::Send { message, .. } = effect else { return None };
         match MESSAGE_KINDS[message.kind()] {
-            "PutLacks" => return is_change().then_some(Self::BaseLacked),
+            "PutLacks" if is_change() => return Some(Self::BaseLacked),
+            "PutLacks" => return Some(Self::DeltaLacked),
             "Outdated" => return is_change().then_some(Self::ChangeFenced),
             _ => {}
         }
