@@ -22,6 +22,7 @@ const SIMULATED: &str = "simulator/src/cluster/checks/claims.rs";
 const DUTIES: &str = "simulator/src/cluster/checks/duties.rs";
 const IDENTITY: &str = "simulator/src/cluster/checks/identity.rs";
 const VIEWS: &str = "simulator/src/cluster/checks/views.rs";
+const EXPIRY: &str = "simulator/src/cluster/inputs/expiry.rs";
 const PROGRESS: &str = "simulator/src/cluster/liveness/progress.rs";
 const STARTUP: &str = "simulator/src/deployment/checks.rs";
 
@@ -80,13 +81,13 @@ const ORIGINS: &[(Property, &str, &[&str])] = &[
     (AcksMatchDisk, "D1 Q1 Q3 H1 V3 V5 L1 L3", &[
         STEP, "properties/src/claims/members.rs", CLAIMS, "properties/src/ledger/holders.rs",
     ]),
-    (ResponsesMatchStorage, "Q2 V3 V4 H4 W1 O2", &[
+    (ResponsesMatchStorage, "Q2 V3 V4 H4 W1 O2 E1", &[
         STEP, "properties/src/claims/mod.rs", CLAIMS, REPLIES, SIMULATED,
-        "simulator/src/cluster/checks/replies.rs",
+        "simulator/src/cluster/checks/replies.rs", EXPIRY,
     ]),
     (HintsAwaitReceipts, "H1 H2 H3", &["properties/src/claims/receipts.rs", RECORDS]),
     (RecordsOnlyGrow, "V5 V6 C1 T1", &[RECORDS]),
-    (InadmissibleInputIsRefused, "T1 H3 I5", &[ADMISSION]),
+    (InadmissibleInputIsRefused, "T1 H3 I5 Q1", &[ADMISSION]),
     (RequestsAreForwardedOnce, "F1", &[ADMISSION]),
     (DrainedNodesAreEmpty, "H3", &[STEP, CLAIMS, MEMBERS, SIMULATED]),
     (BackupsAreComplete, "I5", &["properties/src/claims/backup.rs"]),
@@ -100,8 +101,8 @@ const ORIGINS: &[(Property, &str, &[&str])] = &[
     (SuspicionFollowsEvidence, "", &[CHANGES]),
     (VanishedSuccessorsEvictNobody, "L5", &[CHANGES]),
     (UpgradesWaitForEveryNode, "U1", &["simulator/src/cluster/checks/upgrades.rs", DUTIES]),
-    (NoClockDecidesAlone, "K1", &["simulator/src/cluster/checks/time.rs"]),
-    (OnlyIdleKeysExpire, "E1", &["simulator/src/cluster/inputs/expiry.rs"]),
+    (NoClockDecidesAlone, "K1 E1", &["simulator/src/cluster/checks/time.rs"]),
+    (OnlyIdleKeysExpire, "E1", &["simulator/src/cluster/checks/expiry.rs", EXPIRY]),
     (TransfersSendWhatIsNeeded, "H4", &["simulator/src/cluster/checks/transfers.rs"]),
     (WaitingHintsAreNotRead, "H4", &[PROGRESS]),
     (BusyTreesAreRepaired, "V5", &["simulator/src/cluster/liveness/busy_trees.rs"]),

@@ -1,5 +1,5 @@
 //! Admission: the inputs that a shard must refuse, those that it must not, and when it may forward
-//! one (rules V7, T1, H2, H3, F1 and I5).
+//! one (rules V7, Q1, T1, H2, H3, F1 and I5).
 
 use cartwheel_protocol::{
     Content, Effect, Input, MESSAGE_KINDS, Message,
@@ -54,12 +54,15 @@ impl<S: Storage> Step<'_, S> {
             if self.is_closed_to(request) {
                 return Some("its bucket is closed for a restore");
             }
+            if self.has_invalid_quorum(request) {
+                return Some("its bucket does not permit that quorum");
+            }
             !request.operation.is_local()
         } else if let Input::Message { message, .. } = self.input {
             if Some(message.view()) < self.view.reaped().fence && self.has_object(message) {
                 return Some("it was sent before the fence of a reap round");
             }
-            matches!(
+            let asks_for_data = matches!(
                 message.content(),
                 Some(
                     Content::Write { .. }
@@ -67,7 +70,8 @@ impl<S: Storage> Step<'_, S> {
                         | Content::Offers(_)
                         | Content::Known(_)
                 )
-            )
+            );
+            asks_for_data || is_forward(message)
         } else {
             false
         };
@@ -79,15 +83,32 @@ impl<S: Storage> Step<'_, S> {
         is_ordinary && self.view.bucket(&key.bucket).is_some_and(|bucket| bucket.restore.is_some())
     }
 
+    fn has_invalid_quorum(&self, request: &Request) -> bool {
+        let (Some(asked), Some(bucket)) = (request.quorum, self.view.bucket(&request.key.bucket))
+        else {
+            return false;
+        };
+        let strict = if request.operation.is_read() { bucket.strict_r } else { bucket.strict_w };
+        let least = if request.strict { strict } else { 1 };
+        !(least..=bucket.n).contains(&asked)
+    }
+
+    /// Whether a message has an object, or a digest that stands for one.
     fn has_object(&self, message: &Message) -> bool {
-        matches!(message.content(), Some(Content::Write { .. } | Content::Copy(Some(_))))
-            || message.copies(self.node).is_some_and(|(_, objects)| !objects.is_empty())
+        matches!(
+            message.content(),
+            Some(Content::Write { .. } | Content::Copy(Some(_)) | Content::CopyDigest(_))
+        ) || message.copies(self.node).is_some_and(|(_, objects)| !objects.is_empty())
     }
 }
 
 /// Whether an effect forwards a client's request to another node.
 pub(super) fn forwards(effect: &Effect) -> bool {
-    matches!(effect, Effect::Send { message, .. } if MESSAGE_KINDS[message.kind()] == "Forward")
+    matches!(effect, Effect::Send { message, .. } if is_forward(message))
+}
+
+fn is_forward(message: &Message) -> bool {
+    MESSAGE_KINDS[message.kind()] == "Forward"
 }
 
 /// Whether an effect acknowledges, returns or asks for data.

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | a write or a hint is acknowledged | it is stored, and a fallback will hand it off |
 //! | a record is written | it includes the earlier one, and repeats no known addition |
-//! | an input is served | it is not fenced, the node is a member, and the bucket is open |
+//! | an input is served | it is not fenced, the node is a member, and the bucket permits it |
 //! | a request is forwarded | it has just come from a client |
 //! | a copy, a new offer or a page of catch-up | it is exactly what is stored |
 //! | a digest is acknowledged, or listed for catch-up | it is that of a stored record |

@@ -379,12 +379,9 @@ impl<S: Storage> Step<'_, S> {
             return Ok(());
         };
 
-        let has_cancellations = copy.object.cancelled().iter().all(|id| is_cancelled(object, *id))
-            && !has_cancelled_addition(object, copy.object);
-
         let is_included = copy.object.seen().dots().iter().all(|dot| has_seen(object, *dot))
             && !has_removed_entry(object, copy)
-            && has_cancellations;
+            && has_cancellations(object, copy.object);
         require(is_included, ResponsesMatchStorage, || {
             format!("{} counts the copy {}, but responds {response}", self.node, copy.object)
         })
@@ -546,15 +543,26 @@ fn is_cancelled(object: &Object, add_id: AddId) -> bool {
 fn has_removed_entry(object: &Object, carried: Carried<'_>) -> bool {
     let Carried { object: sent, omitted, base } = carried;
     object.entries().iter().any(|(dot, _)| {
-        let is_omitted =
-            omitted.binary_search(dot).is_ok() || base.is_some_and(|base| base.covers(*dot));
-        has_seen(sent, *dot) && !is_live(sent, *dot) && !is_omitted
+        has_seen(sent, *dot)
+            && !base.is_some_and(|base| base.covers(*dot))
+            && !is_live(sent, *dot)
+            && omitted.binary_search(dot).is_err()
     })
+}
+
+/// Whether `object` has every cancellation of `other`, and none of those additions.
+fn has_cancellations(object: &Object, other: &Object) -> bool {
+    let has_ids = object.cancelled() == other.cancelled()
+        || other.cancelled().iter().all(|add_id| is_cancelled(object, *add_id));
+    has_ids && !has_cancelled_addition(object, other)
 }
 
 /// Whether `object` has an addition that `other` has cancelled.
 fn has_cancelled_addition(object: &Object, other: &Object) -> bool {
-    object.additions().iter().any(|added| is_cancelled(other, added.add_id))
+    let mut entries = object.entries().iter();
+    !other.cancelled().is_empty()
+        && entries
+            .any(|(_, it)| matches!(it, Entry::Addition(it) if is_cancelled(other, it.add_id)))
 }
 
 /// Whether merging `other` into `object` would add nothing. It does not call the core's merge.
@@ -573,8 +581,8 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
         after.values().into_iter().any(|winner| stamp(winner) >= stamp(value))
     };
     let is_kept = |(dot, entry): &(Dot, Entry)| {
-        is_live(after, *dot)
-            || has_seen(before, *dot)
+        has_seen(before, *dot)
+            || is_live(after, *dot)
             || match entry {
                 Entry::Value(value) => {
                     bucket.conflict == Conflict::LastWriteWins && has_lost(value)
@@ -591,8 +599,7 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
 
     base.is_none_or(is_change_applied)
         && object.seen().dots().iter().all(|dot| has_seen(after, *dot))
-        && object.cancelled().iter().all(|add_id| is_cancelled(after, *add_id))
-        && !has_cancelled_addition(after, object)
+        && has_cancellations(after, object)
         && object.entries().iter().all(is_kept)
         && !has_removed_entry(after, carried)
 }

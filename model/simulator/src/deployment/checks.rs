@@ -40,12 +40,16 @@ pub(super) struct Witness {
     surveyed: Option<ClusterId>,
     /// The views that the serving nodes had, each with the nodes that had it.
     views: BTreeMap<(ClusterId, ViewId), (Arc<View>, BTreeSet<NodeId>)>,
+    /// The clusters whose rosters have shown it a member with its name and its address.
+    namesake_clusters: BTreeSet<ClusterId>,
     /// The peers at known addresses that have seen more than its rolled-back store has.
     informed: Vec<usize>,
     /// The time from which they count: the start, or the first retry after a later step.
     since_us: u64,
     /// The address of each member that has dialled it, and the time of the last dial.
     dials: BTreeMap<String, u64>,
+    /// The calls of `init`.
+    inits: BTreeSet<u64>,
     /// Each `init` without `--despite-silence`, by its call: its time, and the addresses of the
     /// members that had just dialled.
     careful_inits: BTreeMap<u64, (u64, BTreeSet<String>)>,
@@ -65,9 +69,11 @@ impl Witness {
     pub(super) fn note_call(&mut self, call: u64, caller: &Caller, now_us: u64) {
         if let Caller::Member { address, .. } = caller {
             self.dials.insert(address.clone(), now_us);
-        } else if let Caller::Init { cluster, .. } = caller
-            && !cluster.despite_silence
-        {
+        } else if let Caller::Init { cluster, .. } = caller {
+            self.inits.insert(call);
+            if cluster.despite_silence {
+                return;
+            }
             self.dials.retain(|_, dialled_us| now_us - *dialled_us <= CALLER_WAIT_US);
             self.careful_inits.insert(call, (now_us, self.dials.keys().cloned().collect()));
         }
@@ -137,6 +143,7 @@ impl Deployment {
         let view = self.view_at(to).cloned();
         let node = self.machines[&to].store.node;
         let address = self.machines[&to].address.to_string();
+        let shows_namesake = matches!(question, Question::Roster(_)) && self.has_namesake(to, from);
         let Some(starting) = self.starting(from).filter(|it| it.task == task) else { return };
         let witness = &mut starting.witness;
         match question {
@@ -149,11 +156,22 @@ impl Deployment {
             | Question::Identity { .. }
             | Question::Stage { .. } => {}
         }
+        witness.namesake_clusters.extend(shows_namesake.then_some(cluster));
         witness.clusters.insert((cluster, address));
         if let Some(view) = view {
             let seen = witness.views.entry((cluster, view.id()));
             seen.or_insert((view, BTreeSet::new())).1.insert(node);
         }
+    }
+
+    /// Whether the node on `peer` knows a member with the name and the address of `machine`.
+    fn has_namesake(&self, peer: usize, machine: usize) -> bool {
+        let Machine { name, address, .. } = &self.machines[&machine];
+        let (Some(process), Some(view)) = (self.process_at(peer), self.view_at(peer)) else {
+            return false;
+        };
+        let mut members = process.membership.rows().filter(|row| view.is_member(row.node));
+        members.any(|row| row.label.name == *name && row.label.address == *address)
     }
 
     /// Records that the starting node on `to` has refused a survey.
@@ -188,6 +206,11 @@ impl Deployment {
         let Process::Starting(starting) = &at.process else { unreachable!("it is starting") };
         let witness = &starting.witness;
         let (property, checked) = match decision {
+            Decision::Bind { cluster, bootstrap: Some((call, _)), .. }
+                if !witness.inits.contains(call) =>
+            {
+                (Property::InitsMakeOneCluster, Err(format!("creates {cluster} without an `init`")))
+            }
             Decision::Bind { cluster, bootstrap: Some((call, _)), .. } => {
                 if let Some(other) = witness.surveyed.or(at.store.pinned) {
                     let what = format!("creates {cluster}, although it knows of {other}");
@@ -565,11 +588,8 @@ fn check_join(at: &Machine, witness: &Witness, cluster: ClusterId) -> Result<(),
         return Err(format!("joins {cluster}, although a seed belongs to {other}"));
     }
     let has_no_other_seed = witness.last_seed_addresses.iter().all(|seed| **seed == *at.address);
-    let is_listed = witness.views_of(cluster).any(|(view, _)| {
-        let mut members = view.layouts().flat_map(|layout| layout.members());
-        view.is_member(at.store.node)
-            || has_no_other_seed && members.any(|member| member.name == at.name)
-    });
+    let is_listed = witness.views_of(cluster).any(|(view, _)| view.is_member(at.store.node))
+        || has_no_other_seed && witness.namesake_clusters.contains(&cluster);
     if is_listed || witness.last_seed_clusters.contains(&cluster) {
         return Ok(());
     }

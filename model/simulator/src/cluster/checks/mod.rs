@@ -8,6 +8,7 @@ mod changes;
 mod claims;
 mod control;
 mod duties;
+mod expiry;
 mod ghost;
 mod identity;
 mod quorums;
@@ -33,6 +34,7 @@ use cartwheel_protocol::{
 };
 
 pub(super) use self::{
+    expiry::RunEvidence,
     ghost::{Ghost, ShardGhost},
     time::MAX_ERROR_MS,
     views::Known,

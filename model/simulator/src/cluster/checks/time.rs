@@ -18,8 +18,7 @@ impl Checks<'_> {
     ) -> Result<bool, Violation> {
         let at = &self.hosts[host];
         let Some(process) = &at.process else { return Ok(false) };
-        let members = process.membership.view().map_or(0, |view| view.layout().members().len());
-        if members < 2 || self.ghost.wrong_clocks.len() > 1 {
+        if !self.must_know_time(host) {
             return Ok(false);
         }
 
@@ -36,5 +35,12 @@ impl Checks<'_> {
             return Ok(time.is_agreed);
         };
         Err(Violation { property: Property::NoClockDecidesAlone, about: None, why })
+    }
+
+    /// Whether a node's cluster has two members or more, and at most one clock has been wrong.
+    pub(super) fn must_know_time(&self, host: usize) -> bool {
+        let view = self.hosts[host].process.as_ref().and_then(|process| process.membership.view());
+        view.is_some_and(|view| view.layout().members().len() >= 2)
+            && self.ghost.wrong_clocks.len() <= 1
     }
 }

@@ -24,7 +24,7 @@ use cartwheel_protocol::{
 use crate::{
     cluster::{
         BarrierCall, Cluster, Purpose,
-        checks::MAX_ERROR_MS,
+        checks::{MAX_ERROR_MS, RunEvidence},
         network::{Cut, Link},
     },
     event::RequestOutcome,
@@ -59,6 +59,7 @@ struct Run {
     expiry: Expiry,
     workers: Vec<Worker>,
     reads: BTreeMap<Key, Read>,
+    evidence: RunEvidence,
 }
 
 /// One of the concurrent tasks of a run.
@@ -251,9 +252,15 @@ impl Cluster {
     }
 
     fn start_run(&self) -> Option<Run> {
-        let expiry = Expiry::new(self.newest_view()?.clone());
+        let view = self.newest_view()?;
+        let expiry = Expiry::new(view.clone());
         let workers = vec![Worker::new(expiry.start().ok()??)];
-        Some(Run { expiry, workers, reads: BTreeMap::new() })
+        Some(Run {
+            expiry,
+            workers,
+            reads: BTreeMap::new(),
+            evidence: RunEvidence::new(view.clone()),
+        })
     }
 
     /// Gives each task of the run a turn. Returns `None` if the run has ended.
@@ -264,8 +271,13 @@ impl Cluster {
                 return None;
             }
             worker.request.take_if(|_| worker.turns.is_multiple_of(FAILOVER_TURNS));
-            let is_waiting = worker.request.is_some() || rng.chance(worker.stall_chance());
-            if !is_waiting && let Some(input) = self.perform(&mut run, &mut worker, rng).ok()? {
+            if worker.request.is_some() || rng.chance(worker.stall_chance()) {
+                run.workers.push(worker);
+                continue;
+            }
+            let result = self.perform(&mut run, &mut worker, rng).ok()?;
+            self.record_violation(run.evidence.check(&worker.task.action));
+            if let Some(input) = result {
                 run = run.step(worker, input)?;
             } else {
                 run.workers.push(worker);
@@ -423,6 +435,7 @@ impl Cluster {
 impl Run {
     /// Passes the result of a worker's action to the run. Returns `None` if that is postponed.
     fn step(mut self, worker: Worker, input: ExpiryInput) -> Option<Self> {
+        self.evidence.note(&worker.task.action, &input);
         let tasks = self.expiry.step(worker.task, input).ok()?;
         self.workers.extend(tasks.into_iter().map(Worker::new));
         Some(self)
@@ -450,5 +463,42 @@ impl Worker {
             ExpiryAction::Read(_) | ExpiryAction::Remove(..) => 0.4,
             ExpiryAction::PassBarrier | ExpiryAction::Scan(..) | ExpiryAction::ReadView(_) => 0.0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Settings, scripted::requests::key};
+
+    /// The mutants of a run end at the duty that they break, before it comes to this harm.
+    #[test]
+    fn the_removal_of_a_key_that_is_not_idle_is_detected() {
+        let mut cluster = Cluster::new(Settings::new(1, 3)).expect("the layout forms");
+        let now_ms = cluster.wall_clock_ms();
+        let key = key("carts", "c");
+        let is_detected = |cluster: &mut Cluster, age_ms, may_expire| {
+            let cancel = [AddId::first_at(now_ms - age_ms)].into();
+            let operation = Operation::Change { cancel, add: [].into(), context: None };
+            let removal =
+                Request { key: key.clone(), operation, quorum: None, strict: true, timeout_ms: 1 };
+            cluster.check_expiry(Read { sent_ms: now_ms, may_expire }, &removal).is_err()
+        };
+        assert!(!is_detected(&mut cluster, PERIOD_MS, true));
+        assert!(is_detected(&mut cluster, PERIOD_MS - 1, true), "it is early");
+        assert!(is_detected(&mut cluster, PERIOD_MS, false), "expiry is off");
+
+        let write = |id| Write {
+            key: key.clone(),
+            id,
+            is_strict: false,
+            sent_ms: now_ms - 1,
+            is_protected: true,
+            acknowledged_ms: Some(now_ms - 1),
+        };
+        cluster.expiries.writes.insert(1, write(1));
+        assert!(is_detected(&mut cluster, PERIOD_MS, true), "another write has revived the key");
+        cluster.expiries.writes.insert(1, write(AddId::first_at(now_ms - PERIOD_MS).0));
+        assert!(is_detected(&mut cluster, PERIOD_MS, true), "it has just been written");
     }
 }

@@ -17,6 +17,7 @@ impl Cluster {
         if let Some(refusal) = refusal {
             return self.respond(to, number, RequestOutcome::Response(Response::Refused(refusal)));
         }
+        self.check(|checks| checks.check_timestamp(to, &request));
         let Some(process) = &mut self.hosts[to].process else {
             self.respond(to, number, RequestOutcome::Refused);
             return;
