@@ -6,13 +6,14 @@
 //! reads every cart, so that the checker can verify the recorded [`history`].
 //!
 //! `cartwheel-scenarios` runs campaigns on simulated nodes in virtual time, and `cartwheel-harness`
-//! on real processes.
+//! on real processes. Both leave the decisions about faults to the [`operator`].
 
 pub mod audit;
 pub mod cluster_api;
 pub mod executor;
 pub mod fault;
 pub mod history;
+pub mod operator;
 pub mod progress;
 pub mod schedule;
 pub mod words;

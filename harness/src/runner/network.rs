@@ -12,14 +12,14 @@ pub(super) fn discount_idle_faults(
     intervals: &mut Vec<FaultInterval>,
 ) {
     for (at, idle) in report.faults.iter().enumerate().rev().filter(|(_, of)| of.packets == 0) {
-        if let Some(count) = run.faults.get_mut(idle.fault.nemesis().name) {
-            *count = count.saturating_sub(1);
-        }
         // A flapping partition repeats the same fault.
         let earlier = report.faults[..at].iter().filter(|of| of.fault == idle.fault).count();
         let mut equal = (0..intervals.len()).filter(|index| intervals[*index].fault == idle.fault);
-        if let Some(index) = equal.nth(earlier) {
-            intervals.remove(index);
+        // One that changed no link was never counted.
+        let Some(index) = equal.nth(earlier) else { continue };
+        intervals.remove(index);
+        if let Some(count) = run.faults.get_mut(idle.fault.nemesis().name) {
+            *count = count.saturating_sub(1);
         }
     }
 }

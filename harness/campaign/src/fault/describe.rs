@@ -85,7 +85,7 @@ pub struct Condition<'a> {
 }
 
 /// The faults of a link; none by default.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LinkFault {
     /// If set, the link is cut, with this effect on open connections.
     pub cut: Option<Connections>,

@@ -3,8 +3,8 @@
 //! A *nemesis*, selected with `--nemesis`, generates one or more kinds of [`Fault`]. Each nemesis
 //! has one file in a subdirectory and one row in the table below. The file defines its name and
 //! requirements, its faults' share of the fault budget, and the [`Condition`] that holds while they
-//! are active. [`schedule`](crate::schedule) generates the faults, and each kind of cluster applies
-//! them in its own `faults` module. See *Adding a nemesis* in CONTRIBUTING.md.
+//! are active. [`schedule`](crate::schedule) generates the faults, and the
+//! [`operator`](crate::operator) carries them out. See *Adding a nemesis* in CONTRIBUTING.md.
 
 #[macro_use]
 mod table;

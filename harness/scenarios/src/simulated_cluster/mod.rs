@@ -4,22 +4,22 @@
 //! processes simulator events until a timer expires or a response arrives.
 
 mod atomic;
-mod changes;
 mod client;
 mod faults;
 mod time;
 
 use std::{
     cell::{Ref, RefCell, RefMut},
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
 
 use anyhow::Context as _;
 use cartwheel_campaign::{
-    cluster_api::{Call, CallError, CallResponse, Cluster, Messages, rolling::Rolling},
-    fault::{Fault, NodeNumber, Rejoin, ZoneNumber},
+    cluster_api::{Call, CallError, CallResponse, Cluster, Messages},
+    fault::{Fault, NodeNumber, ZoneNumber},
+    operator::{Operator, Role},
 };
 use cartwheel_protocol::{
     Config,
@@ -34,7 +34,7 @@ use cartwheel_simulator::{BarrierCall, Cluster as Simulation, REPLICATION_PATHS,
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
+use self::{atomic::ProposerTrace, time::Waiting};
 use crate::RequestQuorums;
 
 /// The name of the second bucket, which may hold half of the carts.
@@ -49,6 +49,7 @@ pub struct SimulatedCluster {
     simulation: RefCell<Simulation>,
     waiting: RefCell<Waiting>,
     state: RefCell<State>,
+    operator: Operator,
     /// Whether the client sometimes precedes a write by a request that must be refused.
     sends_probes: bool,
     /// Whether half of the carts are stored in [`OTHER_BUCKET`].
@@ -57,8 +58,6 @@ pub struct SimulatedCluster {
     proposer_config: cartwheel_atomic::Config,
     /// The replicas' configuration with all mechanisms, if they start without some.
     complete_core: Option<Config>,
-    /// Whether wiped nodes are replaced with `--accept-loss`.
-    accepts_losses: bool,
 }
 
 /// Periodic garbage collection, round-robin over the members and independent of the `reap` nemesis.
@@ -81,22 +80,17 @@ pub type Moments = BTreeMap<(&'static str, usize), u64>;
 /// The campaign's bookkeeping for the cluster and its clients.
 #[derive(Default)]
 struct State {
-    /// The active faults, by schedule index.
-    active: BTreeMap<usize, Fault>,
     /// Each active fault's start time, and the replication path counters at that time.
     ways_before: BTreeMap<usize, (u64, [u64; REPLICATION_PATHS.len()])>,
     covered: Covered,
     moments: Moments,
-    /// The rolling jobs, by the schedule index of their faults.
-    rolling: BTreeMap<usize, Rolling>,
-    changes: Changes,
+    /// The nodes whose stores are cloned.
+    cloned: Vec<NodeNumber>,
     /// The barrier that has completed since disks were last destroyed.
     barrier: Option<BarrierCall>,
     /// The periodic reap schedule and its number of elapsed periods; cleared on healing.
     reaping: Option<(Reaping, u64)>,
-    /// The hosts that have ever had a node.
-    used: BTreeSet<usize>,
-    /// The states of nodes that are leaving or have left.
+    /// The role of every node that ever ran.
     roles: BTreeMap<NodeNumber, Role>,
     members: Vec<NodeNumber>,
     /// The clients' cached view, with the time at which it was fetched.
@@ -116,32 +110,21 @@ struct State {
     proposer_trace: Option<ProposerTrace>,
 }
 
-/// The state of a node that is leaving or has left.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Role {
-    /// The node hands off its data and then stops.
-    Drains,
-    /// The node runs with a hung disk until it has been removed from the layout.
-    Hangs,
-    /// The node has stopped permanently.
-    Over,
-}
-
 impl SimulatedCluster {
     /// Wraps a freshly bootstrapped simulation.
     pub fn new(simulation: Simulation) -> Self {
-        let members = (0..simulation.hosts()).map(NodeNumber).collect();
-        let used = (0..simulation.hosts()).collect();
+        let members: Vec<_> = (0..simulation.hosts()).map(NodeNumber).collect();
+        let roles = members.iter().map(|node| (*node, Role::Serves)).collect();
         Self {
             simulation: RefCell::new(simulation),
             waiting: RefCell::default(),
-            state: RefCell::new(State { members, used, ..State::default() }),
+            state: RefCell::new(State { members, roles, ..State::default() }),
+            operator: Operator::default(),
             sends_probes: true,
             uses_other: false,
             request_quorums: None,
             proposer_config: cartwheel_atomic::Config::default(),
             complete_core: None,
-            accepts_losses: false,
         }
     }
 
@@ -152,7 +135,7 @@ impl SimulatedCluster {
 
     /// Sets whether wiped nodes are replaced even if a partition has lost a quorum of its owners.
     pub fn set_accepts_losses(&mut self, accepts_losses: bool) {
-        self.accepts_losses = accepts_losses;
+        self.operator = Operator::new(accepts_losses);
     }
 
     /// Stops the client from testing the nodes with invalid requests, which adds to the latency of
@@ -215,23 +198,23 @@ impl SimulatedCluster {
         self.state.borrow_mut()
     }
 
-    /// Allocates an id for a change or a put.
+    /// Allocates an id for a put.
     fn new_id(&self) -> u128 {
         let mut state = self.state();
         state.ids += 1;
         state.ids
     }
 
-    /// Returns the hosts that should be running in the absence of faults.
-    fn in_use(&self) -> Vec<usize> {
-        let state = self.state();
-        let is_over = |host: &usize| state.roles.get(&NodeNumber(*host)) == Some(&Role::Over);
-        state.used.iter().copied().filter(|host| !is_over(host)).collect()
+    /// Returns the nodes that should be running in the absence of faults, with their roles.
+    fn in_use(&self) -> BTreeMap<NodeNumber, Role> {
+        let mut roles = self.state().roles.clone();
+        roles.retain(|_, role| *role != Role::Over);
+        roles
     }
 
     /// Returns the reasons why the cluster is not settled.
     fn waits_for(&self) -> Vec<String> {
-        let mut waits = self.state().changes.waits_for();
+        let mut waits = self.operator.changes().waits_for();
         if waits.is_empty() {
             waits = self.simulation().unsettled();
         }
@@ -253,7 +236,7 @@ impl Cluster for SimulatedCluster {
     }
 
     fn clients_clock_ms(&self) -> i64 {
-        self.wrong_clock_ms(|clock| clock.clients_s)
+        self.operator.conditions().clients_clock_ms
     }
 
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<CallResponse, CallError>> {
@@ -291,23 +274,26 @@ impl Cluster for SimulatedCluster {
         id: usize,
         fault: &'a Fault,
     ) -> LocalBoxFuture<'a, anyhow::Result<bool>> {
-        Box::pin(async move { Ok(self.begin_fault(id, fault)) })
+        Box::pin(async move {
+            let before = (self.simulation().now_us(), self.simulation().counts().by_path);
+            let counts = self.operator.begin(self, id, fault).await?;
+            if counts {
+                self.state().ways_before.insert(id, before);
+            }
+            Ok(counts)
+        })
     }
 
     fn end(&self, id: usize) -> LocalBoxFuture<'_, anyhow::Result<()>> {
-        Box::pin(async move {
-            self.end_fault(id);
-            Ok(())
-        })
+        Box::pin(self.operator.end(self, id))
     }
 
     fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             self.poll_reaping();
-            self.poll_rolling();
-            self.poll_copies();
-            self.poll_members();
-            Ok(())
+            self.operator.poll_jobs(self).await?;
+            self.poll_copies().await?;
+            self.poll_members().await
         })
     }
 
@@ -338,19 +324,14 @@ impl Cluster for SimulatedCluster {
     }
 
     fn completed(&self) -> BTreeMap<&'static str, u64> {
-        let mut completed = self.state().changes.completed().clone();
-        let rounds = self.simulation().reap_rounds();
-        completed.extend((rounds > 0).then_some(("reap-rounds-completed", rounds)));
-        completed
+        self.operator.changes().completed(self.simulation().reap_rounds())
     }
 
     fn heal(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             self.state().reaping = None;
             self.simulation_mut().retire_adversary();
-            let active: Vec<usize> = self.state().active.keys().copied().collect();
-            active.into_iter().for_each(|id| self.end_fault(id));
-            Ok(())
+            self.operator.heal(self).await
         })
     }
 
@@ -358,12 +339,11 @@ impl Cluster for SimulatedCluster {
         Box::pin(async move {
             let deadline = self.now() + READY_TIMEOUT;
             loop {
-                let down = self.in_use().into_iter().find(|host| {
-                    let is_member = self.state().members.contains(&NodeNumber(*host));
-                    is_member && !self.simulation().is_up(*host)
+                let down = self.in_use().into_keys().find(|node| {
+                    self.state().members.contains(node) && !self.simulation().is_up(node.0)
                 });
-                let Some(host) = down else { return Ok(()) };
-                anyhow::ensure!(self.now() < deadline, "{} is not running", NodeNumber(host));
+                let Some(node) = down else { return Ok(()) };
+                anyhow::ensure!(self.now() < deadline, "{node} is not running");
                 self.sleep(self.now() + POLL_INTERVAL).await;
             }
         })
@@ -409,12 +389,7 @@ impl Cluster for SimulatedCluster {
             if let Some(call) = self.state().barrier.take() {
                 self.simulation_mut().expect_only(&call);
             }
-            let lost = nodes.iter().map(|node| self.simulation().member(node.0).id);
-            self.state().changes.lost.extend(lost);
-            self.wipe(nodes, Rejoin::Replace);
-            // No virtual time has passed, so the replacements have not taken a step.
-            on_erased();
-            Ok(())
+            self.operator.destroy_disks(self, nodes, on_erased).await
         })
     }
 

@@ -66,6 +66,45 @@ fn with_three_nodes_down_only_a_cluster_with_fallbacks_is_writable() {
 }
 
 #[test]
+fn fault_that_changes_nothing_does_not_count() {
+    // Each begins while n1 is dead and n2 is paused.
+    let count = |json: &str| {
+        let fault: Fault = serde_json::from_str(json).expect("a fault");
+        let name = fault.nemesis().name;
+        let kill = Kill { node: NodeNumber(0) }.into();
+        let pause = Pause { node: NodeNumber(1) }.into();
+        let faults = simulated(&plan_of(&[(0, kill), (0, pause), (50, fault)]), true).faults;
+        faults.get(name).copied().unwrap_or(0) - u64::from(["kill", "pause"].contains(&name))
+    };
+    for json in [
+        r#"{"kind": "kill", "node": "n1"}"#,
+        r#"{"kind": "pause", "node": "n1"}"#,
+        r#"{"kind": "pause", "node": "n2"}"#,
+        r#"{"kind": "partition", "shape": "ring", "connections": "stall", "cut": []}"#,
+        r#"{"kind": "partition", "shape": "ring", "connections": "stall", "cut": [["n3", "n3"]]}"#,
+        r#"{"kind": "slow", "delay_ms": 0, "links": [["n3", "n4"]]}"#,
+        r#"{"kind": "clock", "node": "n3", "node_s": 0, "clients_s": 0, "operator_s": 0}"#,
+        r#"{"kind": "rolling-restart", "nodes": []}"#,
+        r#"{"kind": "rolling-restart", "nodes": ["n1", "n2"]}"#,
+        r#"{"kind": "reap", "nodes": ["n1"], "older_than_s": 1}"#,
+        r#"{"kind": "readdress", "nodes": []}"#,
+        r#"{"kind": "power", "nodes": []}"#,
+        r#"{"kind": "zone-destroy", "zone": "z1", "nodes": []}"#,
+        r#"{"kind": "weight", "node": "n3", "weight": 1}"#,
+    ] {
+        assert_eq!(count(json), 0, "{json}");
+    }
+    for json in [
+        r#"{"kind": "kill", "node": "n2"}"#,
+        r#"{"kind": "clock", "node": "n3", "node_s": 1, "clients_s": 0, "operator_s": 0}"#,
+        r#"{"kind": "rolling-restart", "nodes": ["n1", "n2", "n3"]}"#,
+        r#"{"kind": "weight", "node": "n3", "weight": 2}"#,
+    ] {
+        assert_eq!(count(json), 1, "{json}");
+    }
+}
+
+#[test]
 fn bursts_are_recorded_and_an_overload_adds_a_bounded_number() {
     let run = |faults: &[(u64, Fault)]| {
         let mut plan = CampaignPlan {

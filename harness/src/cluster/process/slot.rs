@@ -7,7 +7,7 @@ use cartwheel_campaign::fault::{NodeNumber, ZoneNumber};
 use cartwheel_client::ports::Reservation;
 use cartwheel_traffic::proxy::Proxy;
 
-use crate::cluster::process::{Disk, Host, HttpPort, NodeProcess, Prepared};
+use crate::cluster::process::{Disk, Host, HttpPort, NodeProcess, Prepared, Role};
 
 /// A slot of a cluster of processes. One node after another may be there: a wiped disk makes a new
 /// one. (Not a slot of a write, which is an owner's.)
@@ -39,17 +39,6 @@ pub struct NodeSlot {
     _proxy: Option<Proxy>,
     /// Keeps the port for the node.
     _reserved: Option<Reservation>,
-}
-
-/// The role of the node in a slot.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Role {
-    /// It is a member, or becomes one.
-    Serves,
-    /// It hands off what it holds, and ends then.
-    Drains,
-    /// It is gone.
-    Over,
 }
 
 impl NodeSlot {

@@ -1,30 +1,27 @@
-//! Supervision of long-running operations: membership changes, rolling restarts and reap rounds.
+//! The primitives of long-running operations: membership changes, restarts and reap rounds.
 
 use std::{
     path::Path,
-    sync::atomic::Ordering,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::bail;
 use cartwheel_campaign::{
-    cluster_api::{
-        Cluster as _,
-        rolling::{Job, Next, Rolling},
-    },
+    cluster_api::Cluster as _,
     fault::{Build, Fault, NodeNumber},
+    operator::Job,
 };
 use cartwheel_client::{
-    members::{Members, NewChange},
+    Connection, NodeId,
+    members::{Command, Members, NewChange, StagedChange},
     reaping::made_before,
 };
+use cartwheel_protocol::view::View;
 use futures::future::join_all;
 
 use crate::cluster::{
-    process::{
-        NodeSlot, ProcessCluster, Role, STOP_WITHIN,
-        changes::{NewestView, NodeRun},
-    },
+    process::{NodeSlot, ProcessCluster, Role, STOP_WITHIN},
     wait_until_quiet,
 };
 
@@ -35,79 +32,16 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// Timeout for staging a change.
 const STAGE_WITHIN: Duration = Duration::from_secs(1);
 
-/// The result of one step of a rolling job.
-enum RollingStep {
-    /// A node has begun.
-    Begun,
-    /// A node that cannot begin now was passed over.
-    Skipped,
-    /// The node that has begun is not done, or was not until now.
-    Waits,
-    /// No node is left.
-    Over,
+/// One process of a node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct NodeRun {
+    pub(super) slot: NodeNumber,
+    pub(super) pid: u32,
 }
 
 impl ProcessCluster {
-    /// Moves on every rolling job: the next node begins when the one before is done.
-    pub(super) async fn poll_rolling(&self) -> anyhow::Result<()> {
-        let ids: Vec<usize> = self.rolling().keys().copied().collect();
-        for id in ids {
-            self.step_rolling(id).await?;
-        }
-        Ok(())
-    }
-
-    /// Starts a rolling job with the first of these nodes that can begin. Returns whether there is
-    /// one.
-    pub(crate) async fn begin_rolling(
-        &self,
-        id: usize,
-        job: Job,
-        nodes: &[NodeNumber],
-    ) -> anyhow::Result<bool> {
-        self.rolling().insert(id, Rolling::new(job, nodes));
-        loop {
-            match self.step_rolling(id).await? {
-                RollingStep::Begun => return Ok(true),
-                RollingStep::Skipped => {}
-                RollingStep::Waits | RollingStep::Over => return Ok(false),
-            }
-        }
-    }
-
-    async fn step_rolling(&self, id: usize) -> anyhow::Result<RollingStep> {
-        let next =
-            self.rolling().get_mut(&id).map(|rolling| (rolling.job(), rolling.next(self.now())));
-        let Some((job, next)) = next else { return Ok(RollingStep::Over) };
-        match next {
-            Next::Nothing => Ok(RollingStep::Over),
-            Next::Check(node) => {
-                if self.is_done(node, job).await
-                    && let Some(rolling) = self.rolling().get_mut(&id)
-                {
-                    rolling.done(node);
-                }
-                Ok(RollingStep::Waits)
-            }
-            Next::Begin(node) => {
-                let begun = match job {
-                    Job::Restart => self.restart(node, None).await?,
-                    Job::Switch(to) => self.switch_binary(node, to).await?,
-                    Job::Reap { older_than } => self.begin_to_reap(node, older_than).await,
-                };
-                if !begun {
-                    return Ok(RollingStep::Skipped);
-                }
-                if let Some(rolling) = self.rolling().get_mut(&id) {
-                    rolling.begun(node, self.now());
-                }
-                Ok(RollingStep::Begun)
-            }
-        }
-    }
-
     /// Whether a node is done with its part of a rolling job.
-    async fn is_done(&self, node: NodeNumber, job: Job) -> bool {
+    pub(super) async fn has_finished(&self, node: NodeNumber, job: Job) -> bool {
         let address = self.slots.lock().await.get(&node).map(|slot| slot.address);
         let Some(address) = address else { return true };
         match job {
@@ -145,7 +79,7 @@ impl ProcessCluster {
     }
 
     /// Has a node begin a run of reap rounds, unless it is down or paused.
-    async fn begin_to_reap(&self, node: NodeNumber, older_than: Duration) -> bool {
+    pub(super) async fn begin_to_reap(&self, node: NodeNumber, older_than: Duration) -> bool {
         let running = self.running().await;
         let Some((_, address)) = running.iter().find(|(taker, _)| taker.slot == node) else {
             return false;
@@ -166,7 +100,7 @@ impl ProcessCluster {
 
     /// The wall clock of the operator who has nodes reap.
     fn operators_clock(&self) -> SystemTime {
-        let ahead_ms = self.wrong_clock_ms(|clock| clock.operator_s);
+        let ahead_ms = self.operator.conditions().operator_clock_ms;
         let ahead = Duration::from_millis(ahead_ms.unsigned_abs());
         if ahead_ms < 0 { SystemTime::now() - ahead } else { SystemTime::now() + ahead }
     }
@@ -194,38 +128,57 @@ impl ProcessCluster {
         Ok(true)
     }
 
-    /// Learns who is a member, stages the changes that are due, and ends the nodes that have
-    /// drained.
+    /// Learns who is a member, and shows the newest view to the operator.
     pub(super) async fn poll_members(&self) -> anyhow::Result<()> {
-        let answers = self.reports().await;
-        self.adopt_new_nodes(&answers).await?;
-        let reports: Vec<Members> = answers.into_iter().map(|(_, members)| members).collect();
-        let Some(view) = NewestView::of(&reports) else { return Ok(()) };
-        self.roster.set_members(|node| view.lists(node));
+        let reports = self.reports().await;
+        self.adopt_new_nodes(&reports).await?;
+        let Some(view) = self.newest_view(&reports).await else { return Ok(()) };
+        self.roster.set_members(|node| view.is_member(NodeId(node)));
+
+        // A process must keep a change that it has accepted until that is settled. To stage it
+        // again meanwhile would hide a node that drops changes.
         let running = self.running().await;
-        let runs = |taker: NodeRun| running.iter().any(|(known, _)| *known == taker);
-        self.changes().note_progress(view, self.now());
-        let due = self.changes().due(view, Instant::now(), runs);
-        for change in due {
-            let id = change.id;
-            let staged = self.stage(change, &running).await;
-            self.changes().note_staged(id, staged);
-        }
-        self.end_drained(view).await
+        self.takers.lock().retain(|id, taker| {
+            running.iter().any(|(run, _)| run == taker) && !view.change().settled.contains(id)
+        });
+        let is_known = |id| {
+            let mut staged = reports.iter().flat_map(|(_, report)| &report.staged);
+            self.takers.lock().contains_key(&id) || staged.any(|staged| staged.id == id)
+        };
+        self.operator.poll_changes(self, &view, is_known).await
     }
 
-    /// Stages a change through the first node that takes it. Returns that node, or what the last
-    /// one said against it.
-    async fn stage(
+    /// Returns the newest view that these reports summarize, unless it cannot be fetched.
+    async fn newest_view(&self, reports: &[(NodeRun, Members)]) -> Option<Arc<View>> {
+        let seen = reports.iter().filter_map(|(run, report)| Some((run, report.view.as_ref()?)));
+        let (run, seen) = seen.max_by_key(|(_, seen)| (seen.layout, seen.next.is_some()))?;
+        let known = self.operator.changes().view().cloned();
+        if known.as_ref().is_some_and(|view| view.id().to_string() == seen.id) {
+            return known;
+        }
+        let address = self.slots.lock().await.get(&run.slot)?.address.to_string();
+        let client = self.client.connect().await.ok()?;
+        let fetch = async |connection: &Connection| connection.directory(ANSWER_WITHIN).await;
+        Some(Arc::new(client.call_at(&address, None, ANSWER_WITHIN, fetch).await.ok()??.view))
+    }
+
+    /// Stages a change through the first node that takes it. Fails with the last refusal.
+    pub(super) async fn stage_change(
         &self,
-        change: NewChange,
-        running: &[(NodeRun, String)],
-    ) -> Result<NodeRun, String> {
+        id: u128,
+        command: Command,
+        accept_loss: bool,
+    ) -> Result<(), String> {
+        let change = StagedChange::Change { command, accept_loss, force: true };
+        let change = NewChange { id, change, skips_disk_check: true };
         let client = self.client.connect().await.map_err(|error| error.to_string())?;
         let mut refused = "no node runs".to_owned();
-        for (taker, address) in running {
-            match client.stage_at(address, vec![change.clone()], false, STAGE_WITHIN).await {
-                Ok(Ok(_)) => return Ok(*taker),
+        for (taker, address) in self.running().await {
+            match client.stage_at(&address, vec![change.clone()], false, STAGE_WITHIN).await {
+                Ok(Ok(_)) => {
+                    self.takers.lock().insert(id, taker);
+                    return Ok(());
+                }
                 // The others would say the same.
                 Ok(Err(why)) if !why.may_retry_elsewhere() => return Err(why.to_string()),
                 Ok(Err(why)) => refused = why.to_string(),
@@ -246,25 +199,6 @@ impl ProcessCluster {
         slots.values().filter_map(run).collect()
     }
 
-    /// Ends the processes of former members that have drained.
-    async fn end_drained(&self, view: NewestView<'_>) -> anyhow::Result<()> {
-        let mut slots = self.slots.lock().await;
-        for slot in slots.values_mut().filter(|slot| slot.role == Role::Drains) {
-            let node = self.roster.node(slot.number);
-            // A node that was removed while it was down drains only when it is back.
-            let is_awaited = node.is_some_and(|node| view.lists(node) || view.drains(node));
-            if is_awaited || !view.is_single() {
-                continue;
-            }
-            if let Some(exit) = slot.process.stop(STOP_WITHIN).await? {
-                self.record_exit(slot.number, exit);
-            }
-            slot.role = Role::Over;
-            self.roster.remove(slot.number);
-        }
-        Ok(())
-    }
-
     /// What every node that answers knows of the members, with the run that told it.
     pub(super) async fn reports(&self) -> Vec<(NodeRun, Members)> {
         let running = self.running().await;
@@ -279,7 +213,7 @@ impl ProcessCluster {
     /// The membership changes that are not completed, and the nodes of which it is not known
     /// yet what became of their corrupt stores, in sentences.
     pub async fn uncompleted(&self) -> Vec<String> {
-        let mut waits = self.changes().waits_for();
+        let mut waits = self.operator.changes().waits_for();
         let slots = self.slots.lock().await;
         let drains = slots.values().filter(|slot| slot.role == Role::Drains);
         waits.extend(drains.map(|slot| format!("{} has not drained", slot.number)));
@@ -299,7 +233,7 @@ impl ProcessCluster {
         within: Duration,
     ) -> anyhow::Result<()> {
         let fault = fault.into();
-        if !self.begin_fault(id, &fault).await? {
+        if !self.begin(id, &fault).await? {
             bail!("{fault} changed nothing");
         }
         let deadline = Instant::now() + within;

@@ -189,7 +189,7 @@ impl ProcessCluster {
             let are_gone = loss.nodes.iter().all(|(node, id)| self.roster.node(*node) != *id);
             if loss.from < quiet_at && !loss.is_latent {
                 loss.until = Some(quiet_at);
-            } else if are_gone && self.changes().is_empty() {
+            } else if are_gone && self.operator.changes().have_ended() {
                 loss.until = Some(self.now());
             }
         }

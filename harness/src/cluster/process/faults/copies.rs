@@ -18,9 +18,8 @@ impl ProcessCluster {
     /// Copies a node's store. The node is killed for that, and starts again.
     pub(super) async fn copy_store(&self, number: NodeNumber) -> anyhow::Result<()> {
         {
-            let mut slots = self.slots.lock().await;
-            let slot = slots.get_mut(&number).context("there is no such slot")?;
-            self.poll_unexpected_exit(slot)?;
+            let mut slot = self.slot(number).await?;
+            self.poll_unexpected_exit(&mut slot)?;
             slot.process.kill().await?;
             let copy = copy_of(&slot.data);
             erase(&copy)?;
@@ -57,13 +56,12 @@ impl ProcessCluster {
         self.wait_until_it_answers(number, Instant::now() + READY_WITHIN).await?;
         let id = self.node_id(number)?.to_string();
         let (listen, reserved) = reserve().context("there is no free port")?;
-        let slots = self.slots.lock().await;
-        let slot = slots.get(&number).context("there is no such slot")?;
+        let slot = self.slot(number).await?;
         let logs = self.spec.logs.join(format!("clone-of-{number}"));
         fs::create_dir_all(&logs).with_context(|| logs.display().to_string())?;
         let spec = ClusterSpec { logs, ..self.spec.clone() };
         let data = copy_of(&slot.data);
-        let node = Prepared { listen, http: None, data, ..Prepared::again(slot, id) };
+        let node = Prepared { listen, http: None, data, ..Prepared::again(&slot, id) };
         // With seeds, a copy that is behind would become a new member, which has no slot.
         let mut process = spec.process(&node, listen, Origin::Store);
         process.start()?;

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use cartwheel_campaign::fault::{Corruption, NodeNumber, Rejoin};
 use cartwheel_client::{NodeId, members::Members};
 
-use crate::cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, changes::NodeRun};
+use crate::cluster::process::{Origin, Prepared, ProcessCluster, Role, supervise::NodeRun};
 
 impl ProcessCluster {
     /// Corrupts the store of a node that is down. Returns whether there was anything to corrupt.
@@ -20,8 +20,7 @@ impl ProcessCluster {
         number: NodeNumber,
         corruption: &Corruption,
     ) -> anyhow::Result<bool> {
-        let mut slots = self.slots.lock().await;
-        let slot = slots.get_mut(&number).context("there is no such slot")?;
+        let mut slot = self.slot(number).await?;
         let done = super::corrupt_files::apply(corruption, &slot.data)
             .with_context(|| slot.data.display().to_string())?;
         done.iter().for_each(|done| tracing::info!("{number}: {done}"));
@@ -67,7 +66,7 @@ impl ProcessCluster {
                 } else {
                     tracing::info!("the corrupt store of {number} is refused: {why}");
                 }
-                self.wipe(number, Rejoin::Replace).await?;
+                self.operator.wipe(self, &[number], Rejoin::Replace).await?;
                 continue;
             }
             // One that does not answer, or is not connected to all yet, is asked again.
@@ -92,24 +91,20 @@ impl ProcessCluster {
 
     /// Adopts the nodes that answer in their slots and are not known there, and has them replace
     /// those that were there before.
-    pub(crate) async fn adopt_new_nodes(
+    pub(in crate::cluster::process) async fn adopt_new_nodes(
         &self,
         answers: &[(NodeRun, Members)],
     ) -> anyhow::Result<()> {
         for (run, Members { node, .. }) in answers {
-            let before = {
-                let slots = self.slots.lock().await;
-                // Its process may have made room for another since it answered.
-                let runs = |slot: &&NodeSlot| slot.process.pid() == Some(run.pid);
-                let slot = slots.get(&run.slot).filter(runs);
-                let before = slot.and_then(|slot| self.roster.node(slot.number));
-                let Some(before) = before.filter(|before| before != node) else { continue };
-                let id = NodeId(*node).to_string();
-                self.roster.maybe_put(run.slot, &id).context("a node without an id")?;
-                before
-            };
+            let slot = self.slot(run.slot).await?;
+            // Its process may have made room for another since it answered.
+            let runs = slot.process.pid() == Some(run.pid);
+            let before = self.roster.node(run.slot).filter(|before| runs && before != node);
+            let Some(before) = before else { continue };
+            let id = NodeId(*node).to_string();
+            self.roster.maybe_put(run.slot, &id).context("a node without an id")?;
             tracing::info!("{} has come up as another node", run.slot);
-            self.replace(NodeId(before), run.slot).await?;
+            self.operator.replace(NodeId(before), self.member(&slot).context("the slot is empty")?);
         }
         Ok(())
     }

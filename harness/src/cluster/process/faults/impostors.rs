@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use cartwheel_campaign::{fault::NodeNumber, workload::CART_BUCKET};
 use cartwheel_client::{Client, ConnectOptions, Options};
 
@@ -19,8 +19,7 @@ impl ProcessCluster {
     /// process is down. On return it takes writes. `id` is the fault's number.
     pub(super) async fn start_impostor(&self, id: usize, number: NodeNumber) -> anyhow::Result<()> {
         let (listen, address) = {
-            let slots = self.slots.lock().await;
-            let slot = slots.get(&number).context("there is no such slot")?;
+            let slot = self.slot(number).await?;
             (slot.listen, slot.address)
         };
 

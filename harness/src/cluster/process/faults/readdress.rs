@@ -12,8 +12,8 @@ impl ProcessCluster {
     pub(super) async fn readdress(&self, nodes: &[NodeNumber]) -> anyhow::Result<bool> {
         // Restarted with `--join`, a pending replacement would join instead of replacing.
         let is_replacement = |slot: &NodeSlot| {
-            let node = self.roster.node(slot.number);
-            node.is_some_and(|node| self.changes().awaits_replacement_by(node))
+            let node = self.node_id(slot.number);
+            node.is_ok_and(|node| self.operator.changes().awaits_replacement_by(node))
         };
         let serves = |slot: &NodeSlot| {
             slot.role == Role::Serves && !slot.is_corrupt && !is_replacement(slot)

@@ -9,7 +9,10 @@ mod zones;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use cartwheel_campaign::fault::{Fault, PlatformKind, ZoneNumber};
+use cartwheel_campaign::{
+    fault::{Fault, PlatformKind, ZoneNumber},
+    operator::Conditions,
+};
 use cartwheel_client::AddressTranslator;
 use cartwheel_environment::ZoneLatency;
 use cartwheel_traffic::proxy::{Links, Proxy};
@@ -110,13 +113,11 @@ impl Network {
         &self,
         id: usize,
         fault: &Fault,
-        active: &[Fault],
+        active: &Conditions,
     ) -> anyhow::Result<bool> {
         match self {
             Self::Direct => Ok(false),
-            Self::Proxy(links, _) => {
-                Ok(proxied::enforce(links, active.iter(), fault.condition().links))
-            }
+            Self::Proxy(links, _) => Ok(proxied::enforce(links, active, fault.condition().links)),
             Self::Kernel(kernel) => kernel.begin(id, fault).await,
         }
     }
@@ -126,12 +127,12 @@ impl Network {
         &self,
         id: usize,
         fault: &Fault,
-        active: &[Fault],
+        active: &Conditions,
     ) -> anyhow::Result<()> {
         match self {
             Self::Direct => {}
             Self::Proxy(links, _) => {
-                proxied::enforce(links, active.iter(), fault.condition().links);
+                proxied::enforce(links, active, fault.condition().links);
             }
             Self::Kernel(kernel) => kernel.end(id, fault).await?,
         }

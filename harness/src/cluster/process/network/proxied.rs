@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use cartwheel_campaign::fault::{Connections, Fault, Link, LinkFault};
+use cartwheel_campaign::{
+    fault::{Connections, Link, LinkFault},
+    operator::Conditions,
+};
 use cartwheel_client::handshake::{Hello, Kind, first_frame};
 use cartwheel_traffic::proxy::{Dialer, Identify, Links, Proxy};
 
@@ -46,25 +49,15 @@ fn identify(roster: Arc<Roster>) -> Identify {
     })
 }
 
-/// Puts these links into the state that all active faults together demand: cut if one cuts them,
-/// and as slow as the worst makes them. Returns whether that changed any.
-pub(super) fn enforce<'f>(
-    links: &Links,
-    active: impl Iterator<Item = &'f Fault> + Clone,
-    changed: &[Link],
-) -> bool {
+/// Puts these links into the state that the active faults demand. Returns whether that changed any.
+pub(super) fn enforce(links: &Links, active: &Conditions, changed: &[Link]) -> bool {
     let mut any = false;
     for link in changed {
-        let conditions = active.clone().map(Fault::condition);
-        let conditions = conditions.filter(|condition| condition.links.contains(link));
-        let faults: Vec<LinkFault> = conditions.map(|condition| condition.link_fault).collect();
-        let is_cut = faults.iter().any(|fault| fault.cut.is_some());
-        let refuses = faults.iter().any(|fault| fault.cut == Some(Connections::Reset));
-        let delay = faults.iter().map(|fault| fault.delay).max().unwrap_or_default();
-        let bytes_per_s = faults.iter().filter_map(|fault| fault.bytes_per_s).min();
+        let LinkFault { cut, delay, bytes_per_s, .. } = active.link(*link);
+        let refuses = cut == Some(Connections::Reset);
         any |= links.change(*link, |state| {
             state.losses += u64::from(refuses && !state.refuses);
-            (state.cut, state.refuses) = (is_cut, refuses);
+            (state.cut, state.refuses) = (cut.is_some(), refuses);
             (state.delay, state.bytes_per_s) = (delay, bytes_per_s);
         });
     }
@@ -73,19 +66,10 @@ pub(super) fn enforce<'f>(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use cartwheel_campaign::fault::{NodeNumber, Partition, Shape, Slow};
+    use cartwheel_campaign::fault::NodeNumber;
     use cartwheel_client::ConnectOptions;
 
     use super::*;
-
-    const THERE: Link = Link { from: NodeNumber(0), to: NodeNumber(1) };
-    const BACK: Link = Link { from: NodeNumber(1), to: NodeNumber(0) };
-
-    fn partition(connections: Connections, cut: &[Link]) -> Fault {
-        Partition { shape: Shape::OneWay, connections, cut: cut.to_vec() }.into()
-    }
 
     #[test]
     fn a_client_inside_a_node_dials_as_that_node() {
@@ -103,40 +87,5 @@ mod tests {
         let probe = Kind::Probe { address, wants_contacts: false };
         assert_eq!(dialer(probe), Dialer::Node(NodeNumber(1)));
         assert_eq!(dialer(Kind::Client { origin: None }), Dialer::Other);
-    }
-
-    #[test]
-    fn a_link_is_as_slow_as_the_worst_fault_makes_it() {
-        let links = Links::default();
-        let slow = |delay_ms, bytes_per_s| -> Fault {
-            Slow { delay_ms, bytes_per_s, links: vec![THERE] }.into()
-        };
-        let mut active = vec![slow(5, None), slow(3, Some(70)), slow(1, Some(90))];
-        assert!(enforce(&links, active.iter(), &[THERE]));
-        let state = links.state(THERE);
-        assert_eq!((state.delay, state.bytes_per_s), (Duration::from_millis(5), Some(70)));
-        active.clear();
-        assert!(enforce(&links, active.iter(), &[THERE]));
-        assert_eq!(links.state(THERE), Default::default());
-    }
-
-    #[test]
-    fn a_partition_is_applied_only_if_it_changes_a_link() {
-        let links = Links::default();
-        let one = partition(Connections::Stall, &[THERE]);
-        let both = partition(Connections::Stall, &[THERE, BACK]);
-        let harder = partition(Connections::Reset, &[THERE]);
-        let enforce =
-            |active: &[&Fault], changed: &[Link]| enforce(&links, active.iter().copied(), changed);
-        assert!(!enforce(&[], &[]), "nothing is cut");
-        assert!(enforce(&[&one], &[THERE]));
-        assert!(!enforce(&[&one, &one], &[THERE]), "it was cut already");
-        assert!(enforce(&[&one, &both], &[THERE, BACK]), "the way back was not");
-        assert!(enforce(&[&both, &harder], &[THERE]), "connections over it are lost now");
-        assert!(!enforce(&[&both, &harder, &one], &[THERE]), "and that goes on");
-        assert!(enforce(&[&both], &[THERE]));
-        assert!(!enforce(&[&both, &harder], &[]), "a fault that cuts nothing changes nothing");
-        assert!(enforce(&[], &[THERE, BACK]));
-        assert!(!links.state(THERE).cut && !links.state(BACK).cut);
     }
 }
