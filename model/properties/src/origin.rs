@@ -87,7 +87,7 @@ const ORIGINS: &[(Property, &str, &[&str])] = &[
     ]),
     (HintsAwaitReceipts, "H1 H2 H3", &["properties/src/claims/receipts.rs", RECORDS]),
     (RecordsOnlyGrow, "V5 V6 C1 T1", &[RECORDS]),
-    (InadmissibleInputIsRefused, "T1 H3 I5 Q1", &[ADMISSION]),
+    (InadmissibleInputIsRefused, "T1 H3 I5 Q1", &[ADMISSION, CHANGES]),
     (RequestsAreForwardedOnce, "F1", &[ADMISSION]),
     (DrainedNodesAreEmpty, "H3", &[STEP, CLAIMS, MEMBERS, SIMULATED]),
     (BackupsAreComplete, "I5", &["properties/src/claims/backup.rs"]),

@@ -29,6 +29,7 @@ pub(super) fn check_view(view: &View) -> Result<(), Violation> {
                 replicas.check_owners(zones)?;
                 if partition.0 < RANKED_PARTITIONS {
                     replicas.check_fallbacks(layout.fallbacks(partition, n))?;
+                    replicas.check_ownership()?;
                 }
             }
         }
@@ -69,6 +70,16 @@ impl ReplicaSet<'_> {
         require(members.eq(listed), OwnersAreDistinct, || {
             let fallbacks = names(&fallbacks);
             format!("{}, but its fallbacks {fallbacks} are not the other members", self.describe())
+        })
+    }
+
+    /// Checks that clients and backups, which ask the layout, find the same owners as the shards.
+    fn check_ownership(&self) -> Result<(), Violation> {
+        let Self { layout, partition, n, owners } = *self;
+        let mut members = layout.members().iter().map(|member| member.id);
+        let agrees = members.all(|node| layout.owns(node, partition, n) == owners.contains(&node));
+        require(agrees, OwnersAreDistinct, || {
+            format!("{}, but the layout takes other nodes for its owners", self.describe())
         })
     }
 

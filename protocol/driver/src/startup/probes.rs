@@ -392,6 +392,7 @@ mod tests {
         let message = probes(&differ).to_string();
         let named = format!("n0:7400 to {C1}, n2:7400 to {C2}");
         assert!(message.contains("different clusters") && message.contains(&named), "{message}");
+        assert_eq!(probes(&[member_of(C1), member_of(C1)]).conflict(), None);
     }
 
     #[test]

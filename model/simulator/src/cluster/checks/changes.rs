@@ -7,10 +7,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use cartwheel_driver::control::staging::{self, Plan, Refusal};
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
+    bucket::RestoreId,
     id::NodeId,
     membership::{
         Decree, Disposition, Evidence, MemberInput, MemberMessage, Membership, Proposal, Staged,
-        StagedChange, Status, auto_successor,
+        StagedChange, Status, auto_successor, conditional_id,
     },
     ring::{Command, Layout},
     view::{Change, View},
@@ -82,6 +83,26 @@ impl Checks<'_> {
         ] {
             let verdict = staging::check(at.id(), &process.membership, changes.clone());
             self.check_staging(host, &changes, &verdict);
+        }
+    }
+
+    /// Checks that a node would not close a bucket that is in another state than the restore
+    /// expects (rule I5). No simulated operator restores a backup.
+    pub(crate) fn probe_condition(&mut self, host: usize, view: &View) {
+        let at = &self.hosts[host];
+        let Some(process) = &at.process else { return };
+        let Some(bucket) = view.layout().live_buckets().next() else { return };
+        // The adversary's commands use only smaller ids.
+        let id = conditional_id(u128::MAX, RestoreId::new(2));
+        let command =
+            Command::BucketRestore { name: bucket.name.clone(), restore: RestoreId::new(3) };
+        let change = StagedChange::Change { command, accept_loss: false, force: true };
+        let staged = Staged { id, base: view.layout().number(), change };
+
+        let Some(preview) = process.membership.preview(&[staged]) else { return };
+        if let [(staged, Disposition::Next)] = &preview.dispositions[..] {
+            let why = format!("{} would apply {staged}, which expects another restore.", at.id());
+            self.report_violation(Property::InadmissibleInputIsRefused, why);
         }
     }
 

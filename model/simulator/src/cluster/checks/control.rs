@@ -19,7 +19,7 @@ use cartwheel_driver::{
 use cartwheel_properties::Property;
 use cartwheel_protocol::{
     Input,
-    format::encode_persistent_state,
+    format::{decode_persistent_state, encode_persistent_state},
     id::NodeId,
     membership::{
         Choice, Contacts, Evidence, MemberEffect, MemberInput, MemberMessage, MemberSyncToken,
@@ -248,6 +248,13 @@ impl Checks<'_> {
                 Some(saved) if !self.ghost.skips_claims => self.check_save(host, saved),
                 Some(_) => {}
                 None => self.violate_control_duty(host, "stores a state that it has not saved"),
+            }
+            // A simulated disk keeps the decoded state. No build decodes the next wire version.
+            if !self.settings.upgrades()
+                && bytes.and_then(|it| decode_persistent_state(it).ok()).as_ref()
+                    != saved.as_deref()
+            {
+                self.violate_control_duty(host, "stores a state that it could not read again");
             }
         }
         let peers = last(PEER_INCARNATIONS).map(|write| decode_peers(write.value.as_deref()));

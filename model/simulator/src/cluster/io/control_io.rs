@@ -133,6 +133,7 @@ impl ControlIo<'_> {
             cluster.ghost.transfers.note_view(view.id());
             if !cluster.ghost.decrees.is_known(view) || !view.lists(cluster.hosts[host].id()) {
                 cluster.checks().probe_staging(host, view);
+                cluster.checks().probe_condition(host, view);
             }
             cluster.checks().check_view(host, view);
             cluster.checks().check_listed(view);
