@@ -11,7 +11,7 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
-//! | `node` | [`Node`] and [`run`]: start and stop all parts in order |
+//! | `node` | [`Node`] and [`run`]: start and stop all parts in order; a gated node |
 //! | `startup` | open the store, and run the driver's startup machine for it |
 //! | `server` | the RPC server for peers and clients, and the HTTP port |
 //! | `control` | the membership thread: gossip, failure detection, layout changes |

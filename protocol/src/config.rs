@@ -1,5 +1,7 @@
 //! Configuration of a replica: timeouts, page sizes and limits.
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     bucket::Bucket,
     id::ClusterId,
@@ -7,7 +9,7 @@ use crate::{
 };
 
 /// A replica's settings, which are immutable while it runs.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Config {
     /// The id of the cluster, to which contexts are bound.
     pub cluster: ClusterId,

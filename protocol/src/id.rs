@@ -20,7 +20,7 @@ pub struct Incarnation(#[serde(with = "fixed")] pub u64);
 
 /// Identifies a cluster: 64 random bits generated at bootstrap. It is used to reject the nodes and
 /// contexts of other clusters.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct ClusterId(pub u64);
 
 /// A failure domain: a data centre, a rack, a room. Compared by name only.

@@ -49,7 +49,7 @@ struct KeyParts {
 
 /// A record's key in the ordered store. The partition comes first, so that it forms one contiguous
 /// range for scans, handoff and Merkle trees.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RecordKey {
     /// The partition that the key hashes into.
     pub partition: Partition,

@@ -15,6 +15,8 @@
 
 use core::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::requests::request::Access;
 
 /// The ceiling of [`fallback_delay`].
@@ -27,7 +29,7 @@ pub(crate) const NEAR: Duration = Duration::from_millis(10);
 const WINDOW: usize = 8;
 
 /// The expected response times of a peer.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Latency {
     /// The response time of a read, in milliseconds.
     pub read_ms: u32,

@@ -14,6 +14,7 @@ pub mod connect;
 pub mod copies;
 mod directory;
 pub mod error_code;
+pub mod gate;
 pub mod handshake;
 pub mod http_route;
 pub mod ids;

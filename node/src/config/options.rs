@@ -248,6 +248,9 @@ node_options! {
             Amount(Millis, -100_000 * YEAR_S, 100_000 * YEAR_S);
         /// Exit when the parent process exits.
         die_with_parent: bool = false, Switch;
+        /// Take each step only when `cartwheel campaign --replay` commands it on standard input.
+        /// The node serves no cluster, and opens only a store that was created with this option.
+        gate: bool = false, Switch;
         /// Name of a protocol rule to break on purpose, which can lose acknowledged writes.
         /// Requires a build with mutants.
         mutant: Option<String> = None, Text;

@@ -109,6 +109,7 @@ impl Threads {
             trees: KeptTrees::default(),
             time: Arc::new(Default::default),
             fail_stop: Arc::new(|reason| panic!("the node stopped: {reason}")),
+            gate: None,
         };
         let config = NodeConfig { shards: 1, ..NodeConfig::default() };
         let inboxes = Inboxes::new(&config);

@@ -33,7 +33,7 @@ mod trust_tests;
 mod uploads;
 
 use std::{
-    future::Future,
+    future::{Future, ready},
     net::SocketAddr,
     sync::{
         Arc,
@@ -82,6 +82,8 @@ use crate::{
 };
 
 /// The node behind the server: it handles requests, messages and gossip.
+///
+/// The provided methods describe a node without membership.
 pub(crate) trait NodeService: Send + Sync + 'static {
     /// Executes a client request. Dropping the future cancels it, except for a started write.
     fn handle(&self, request: Request) -> impl Future<Output = Reply> + Send;
@@ -90,56 +92,79 @@ pub(crate) trait NodeService: Send + Sync + 'static {
     fn memory(&self) -> &Memory;
 
     /// Returns the age of the running commit; zero if none is running.
-    fn commit_age(&self) -> Duration;
+    fn commit_age(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Queues a peer's messages in order, without blocking.
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded>;
 
     /// Called when a peer connects, with its incarnation and advertised address.
-    fn greeted(&self, peer: LastSeenIncarnation);
+    fn greeted(&self, _peer: LastSeenIncarnation) {}
 
     /// Queues a membership message from a peer, without blocking.
-    fn gossip(&self, from: NodeId, message: Stamped) -> Result<(), Overloaded>;
+    fn gossip(&self, _from: NodeId, _message: Stamped) -> Result<(), Overloaded> {
+        Ok(())
+    }
 
     /// Returns the error to send if the node currently refuses all client requests.
-    fn refusal(&self) -> Option<RequestError>;
+    fn refusal(&self) -> Option<RequestError> {
+        None
+    }
 
     /// Returns the cluster's state as this node knows it.
-    fn members(&self) -> impl Future<Output = Members> + Send;
+    fn members(&self) -> impl Future<Output = Members> + Send {
+        ready(Members::default())
+    }
 
     /// Stages all of `changes` or none. With `only_plan`, only previews them.
     fn stage(
         &self,
-        changes: Vec<NewChange>,
-        only_plan: bool,
-    ) -> impl Future<Output = Result<ChangePreview, StageError>> + Send;
+        _changes: Vec<NewChange>,
+        _only_plan: bool,
+    ) -> impl Future<Output = Result<ChangePreview, StageError>> + Send {
+        ready(Err(StageError::NoView))
+    }
 
     /// Starts a reap run, which may garbage-collect cancelled add ids up to `up_to`.
-    fn reap(&self, up_to: Option<AddId>) -> impl Future<Output = Result<(), ReapError>> + Send;
+    fn reap(&self, _up_to: Option<AddId>) -> impl Future<Output = Result<(), ReapError>> + Send {
+        ready(Err(ReapError::NoMember))
+    }
 
     /// Returns the progress of the current or last reap run.
-    fn reaping(&self) -> impl Future<Output = ReapSeen> + Send;
+    fn reaping(&self) -> impl Future<Output = ReapSeen> + Send {
+        ready(ReapSeen::default())
+    }
 
     /// Returns a page of the node's local records in one partition.
-    fn copies(&self, query: CopyQuery) -> impl Future<Output = Result<CopyPage, CopyError>> + Send;
+    fn copies(&self, _: CopyQuery) -> impl Future<Output = Result<CopyPage, CopyError>> + Send {
+        ready(Err(CopyError::NoView))
+    }
 
     /// Requests a barrier pass, if a scope is given, and returns the status of all shards or none.
-    fn barrier(
-        &self,
-        request: Option<PassScope>,
-    ) -> impl Future<Output = Vec<BarrierStatus>> + Send;
+    fn barrier(&self, _: Option<PassScope>) -> impl Future<Output = Vec<BarrierStatus>> + Send {
+        ready(Vec::new())
+    }
 
     /// Measures the node's free space and live data.
-    fn disk(&self) -> impl Future<Output = Result<DiskReport, DiskError>> + Send;
+    fn disk(&self) -> impl Future<Output = Result<DiskReport, DiskError>> + Send {
+        ready(Ok(DiskReport::default()))
+    }
 
     /// Returns the node's wall clock and the cluster's time.
-    fn clock(&self) -> Clocks;
+    fn clock(&self) -> Clocks {
+        Clocks::default()
+    }
 
     /// Returns the layout for clients; `None` before the node has a view.
-    fn directory(&self) -> Option<Directory>;
+    fn directory(&self) -> Option<Directory> {
+        None
+    }
 
     /// Returns the node's state and counters.
-    fn status(&self) -> Status;
+    fn status(&self) -> Status {
+        Status::default()
+    }
 }
 
 /// Replaces a refusal for overload, by the server or by a shard, if its cause is a stalled disk

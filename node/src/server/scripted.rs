@@ -12,18 +12,15 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    BarrierStatus, Message, PassScope,
-    id::{AddId, ClusterId, NodeId},
-    membership::{LastSeenIncarnation, Stamped},
+    Message,
+    id::{ClusterId, NodeId},
+    membership::Stamped,
     request::{Request, Response},
     wire_version::Formats,
 };
 use cartwheel_rpc::{
-    copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
     ports::{Reservation, reserve},
-    reaping::{ReapError, ReapSeen},
-    service::{Clocks, Directory, RequestError, Status},
+    service::Status,
 };
 use tokio::{net::TcpListener, sync::Notify};
 
@@ -106,54 +103,12 @@ impl NodeService for Node {
         Ok(())
     }
 
-    fn greeted(&self, _: LastSeenIncarnation) {}
-
     fn gossip(&self, from: NodeId, message: Stamped) -> Result<(), Overloaded> {
         if *self.rejects_batches.lock().unwrap() {
             return Err(Overloaded);
         }
         self.gossip.lock().unwrap().push((from, message));
         Ok(())
-    }
-
-    fn refusal(&self) -> Option<RequestError> {
-        None
-    }
-
-    async fn members(&self) -> Members {
-        Members::default()
-    }
-
-    async fn stage(&self, _: Vec<NewChange>, _: bool) -> Result<ChangePreview, StageError> {
-        Err(StageError::NoView)
-    }
-
-    async fn reap(&self, _: Option<AddId>) -> Result<(), ReapError> {
-        Err(ReapError::NoMember)
-    }
-
-    async fn reaping(&self) -> ReapSeen {
-        ReapSeen::default()
-    }
-
-    async fn copies(&self, _: CopyQuery) -> Result<CopyPage, CopyError> {
-        Err(CopyError::NoView)
-    }
-
-    async fn disk(&self) -> Result<DiskReport, DiskError> {
-        Ok(DiskReport::default())
-    }
-
-    fn clock(&self) -> Clocks {
-        Clocks::default()
-    }
-
-    async fn barrier(&self, _: Option<PassScope>) -> Vec<BarrierStatus> {
-        Vec::new()
-    }
-
-    fn directory(&self) -> Option<Directory> {
-        None
     }
 
     fn status(&self) -> Status {

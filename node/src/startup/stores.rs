@@ -56,6 +56,9 @@ pub(super) fn open(config: &mut NodeConfig, dir: &DataDir) -> Result<Found, Node
         (found, _) => found?,
     };
 
+    if id.is_gated() {
+        return Err(StoreError::Gated { path: config.data.clone() }.into());
+    }
     if let Some(name) = config.name.as_ref().filter(|name| **name != id.name) {
         tracing::warn!("--name {name} is ignored, because this store belongs to {}", id.name);
     }

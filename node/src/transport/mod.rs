@@ -120,6 +120,8 @@ pub(crate) struct TcpPeers {
     /// The peers to dial; replaced as a whole when the members change.
     routes: watch::Sender<BTreeMap<NodeId, Arc<Link>>>,
     tasks: Mutex<JoinSet<()>>,
+    /// The mutant `flip-bit`.
+    flips_bits: bool,
 }
 
 impl TcpPeers {
@@ -133,7 +135,12 @@ impl TcpPeers {
     ) -> Self {
         let routes = watch::Sender::default();
         let tasks = Mutex::default();
-        Self { identity, limits, events, memory, routes, tasks }
+        Self { identity, limits, events, memory, routes, tasks, flips_bits: false }
+    }
+
+    /// Makes the encoding of each message name another view, as a control for replays.
+    pub(crate) fn flipping_bits(self, flips_bits: bool) -> Self {
+        Self { flips_bits, ..self }
     }
 
     /// Maintains connections to exactly these peers, skipping this node itself. Must be called
@@ -265,7 +272,11 @@ impl PeerTransport for TcpPeers {
 
     fn queue(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
         let link = self.routes.borrow().get(&to).cloned().ok_or(Dropped::UnknownPeer)?;
-        link.push(format::encode_message(message), &self.limits)
+        let mut bytes = format::encode_message(message);
+        if self.flips_bits {
+            bytes[1] ^= 1;
+        }
+        link.push(bytes, &self.limits)
     }
 }
 

@@ -3,6 +3,8 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     id::{AddId, NodeId, RequestId},
     key::{Key, Partition},
@@ -20,7 +22,7 @@ use crate::{
 };
 
 /// An event that the driver passes to a replica.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Input {
     /// A client's request. The caller numbers requests; [`Effect::Reply`] repeats the number.
     Request {
@@ -87,7 +89,7 @@ pub enum Input {
 }
 
 /// The parameters of a reap run.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct ReapRun {
     /// The newest cancelled add_id that may be reaped; `None` keeps all. Additions with ids up to a
     /// reaped one are refused afterwards, so it must be older than any id that a client may still
@@ -111,7 +113,7 @@ impl ReapRun {
 /// Reads, reaping, deletes, cancellations and writes to the [system
 /// bucket](crate::bucket::SYSTEM_BUCKET) are allowed at every level, because they are needed to
 /// free space.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum FreeSpace {
     /// At least the reserve is free.
     Ample,
@@ -164,7 +166,7 @@ pub enum Effect {
 
 /// The continuation to run after an fsync. It is self-contained, so the replica does not track
 /// pending fsyncs; a crash loses it together with the writes that it waits for.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum SyncToken {
     /// The coordinator's local write for this request, made in this view, is durable.
     Coordinated(RequestId, ViewId),
@@ -196,7 +198,7 @@ pub enum SyncToken {
 }
 
 /// The named timers of a replica. A stale timer is a no-op.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Timer {
     /// A replica has not responded in time: try a fallback, or retransmit.
     Fallback(RequestId),

@@ -154,8 +154,18 @@ fn list_options() {
 }
 
 /// Options that `dev`, `bench` and campaigns set for each node themselves.
-const SET_FOR_EACH_NODE: [&str; 9] =
-    ["data", "name", "zone", "seed", "join", "listen", "advertise", "http", "die_with_parent"];
+const SET_FOR_EACH_NODE: [&str; 10] = [
+    "data",
+    "name",
+    "zone",
+    "seed",
+    "join",
+    "listen",
+    "advertise",
+    "http",
+    "die_with_parent",
+    "gate",
+];
 
 /// Checks options for the nodes of a cluster before any node is started: names with dashes or
 /// underscores, and values.

@@ -84,6 +84,7 @@ fn start_with(id: u64, view: &Arc<View>, engine: Arc<dyn Engine>, fail_stop: Fai
         engine,
         time: Arc::new(Default::default),
         fail_stop,
+        gate: None,
     };
     let outbound = |id: ShardId| ShardOutbound::new(id, transport.clone(), sender.clone());
     let shards = inboxes.start(&common, &config, outbound, || {}).expect("threads");
