@@ -47,6 +47,16 @@ pub fn duration_in(
     bounded(parse_duration, min, max)
 }
 
+/// Quotes a text as one word of a shell.
+pub fn quoted(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./=:,".contains(&byte);
+    if text.bytes().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
 /// Parses a size in bytes, such as `100B`, `64KiB` or `512MiB`.
 ///
 /// # Errors

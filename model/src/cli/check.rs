@@ -3,16 +3,17 @@
 use std::{
     fs,
     io::{self, Write},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     thread,
     time::Instant,
 };
 
+use cartwheel_args::quoted;
 use cartwheel_protocol::mutants::{HAS_MUTANTS, Mutant, coverage};
 
 use super::{
-    Check, Error, Outcome, StatesLine, bounded,
+    Check, Error, IN_CHECKOUT, Outcome, StatesLine, bounded,
     drawn::{self, Batch},
     pool::{RunEvent, explore_all},
     variants,
@@ -27,6 +28,7 @@ use crate::{
     presets::{Plan, Preset},
     report::{self, Table, ticks::Ticks},
     text::wrap,
+    trace::Trace,
 };
 
 /// The lowest value of [`growth_limit`].
@@ -271,9 +273,33 @@ pub(super) fn write_details(
         }
         Verdict::Violated(found) => {
             write_counterexample(scenario, found, check.program, check.verbose, out)?;
-            check.save.as_deref().map_or(Ok(()), |dir| save(dir, scenario, found, out))
+            check.save.as_deref().map_or(Ok(()), |dir| save(dir, scenario, found, out))?;
+            write_live_command(check, scenario, found, out)
         }
     }
+}
+
+/// Writes the command with which real nodes follow a counterexample, if they can.
+fn write_live_command(
+    check: &Check,
+    scenario: &Scenario,
+    found: &Counterexample,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    if Trace::of_lines(scenario, found.steps.iter().map(|step| step.action.as_str())).is_err() {
+        return Ok(());
+    }
+    let program = match check.program {
+        IN_CHECKOUT if HAS_MUTANTS => "cargo run --features mutants --",
+        IN_CHECKOUT => "cargo run --",
+        _ => "cartwheel",
+    };
+    let (first, dir) = match &check.save {
+        Some(dir) => ("", dir.as_path()),
+        None => ("add --save out, then run ", Path::new("out")),
+    };
+    let file = quoted(&saved_file(dir, scenario, "replay").to_string_lossy());
+    writeln!(out, "On real nodes:  {first}{program} campaign --replay {file}")
 }
 
 /// Writes what `--set` has left unchanged.
@@ -325,6 +351,13 @@ pub(super) fn scenario_arguments(scenario: &Scenario) -> String {
     overrides.chain(mutant).fold(scenario.preset.name.clone(), |command, part| command + &part)
 }
 
+/// Returns the path of one of a counterexample's files.
+fn saved_file(dir: &Path, scenario: &Scenario, ending: &str) -> PathBuf {
+    let stem = Path::new(&scenario.preset.name).file_stem().unwrap_or_default().to_string_lossy();
+    let mutant = scenario.mutant.map(|mutant| format!("-{mutant}")).unwrap_or_default();
+    dir.join(format!("{stem}{mutant}.{ending}"))
+}
+
 /// Saves a counterexample as replay, JSON and diagram.
 fn save(
     dir: &Path,
@@ -333,11 +366,8 @@ fn save(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    let stem = Path::new(&scenario.preset.name).file_stem().unwrap_or_default().to_string_lossy();
-    let stem =
-        scenario.mutant.map_or_else(|| stem.to_string(), |mutant| format!("{stem}-{mutant}"));
     let mut write = |ending: &str, text: &str| {
-        let file = dir.join(format!("{stem}.{ending}"));
+        let file = saved_file(dir, scenario, ending);
         fs::write(&file, text)?;
         writeln!(out, "saved {}", file.display())
     };

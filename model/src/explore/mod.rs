@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
+pub(crate) use self::walk::Scheduler;
 pub use self::{
     checker::{OnProgress, exhaust, exhaust_recorded, shortest},
     walk::{random_walks, random_walks_recorded, random_walks_within},

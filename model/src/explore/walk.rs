@@ -16,6 +16,7 @@ use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
     hashed::{IdentityHasher, fingerprint},
+    model::State,
     observer::Witnesses,
     presets::Plan,
     property::Behaviour,
@@ -26,6 +27,31 @@ use crate::{
 const UNIFORM_PERCENT: u32 = 10;
 /// The number of steps between two checks of the limits of time and memory.
 const POLL_STEPS: u64 = 4_096;
+
+/// Chooses the actions of a random path, as [`random_walks`] describes.
+pub(crate) struct Scheduler {
+    rng: Xoshiro256PlusPlus,
+    priorities: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>,
+}
+
+impl Scheduler {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { rng: Xoshiro256PlusPlus::seed_from_u64(seed), priorities: HashMap::default() }
+    }
+
+    /// Returns the next action, unless none is enabled.
+    pub(crate) fn choose<S: State>(&mut self, state: &S) -> Option<S::Action> {
+        let Self { rng, priorities } = self;
+        let mut actions = Vec::new();
+        state.actions(&mut actions);
+        let priority = |action: &&S::Action| {
+            *priorities.entry(state.action_id(**action)).or_insert_with(|| rng.random())
+        };
+        let urgent = actions.iter().max_by_key(priority)?;
+        let is_uniform = rng.random_ratio(UNIFORM_PERCENT, 100);
+        Some(if is_uniform { actions[rng.random_range(0..actions.len())] } else { *urgent })
+    }
+}
 
 /// Follows random paths from the initial state for `steps` steps, or up to a violation. Finding
 /// none proves nothing.
@@ -85,10 +111,9 @@ pub(super) fn walk<S: Describe>(
     mut behaviour: Option<&mut Behaviour>,
 ) -> Report {
     let begun = Instant::now();
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let mut scheduler = Scheduler::new(seed);
     let mut witnesses = Witnesses::default();
     let mut seen: HashSet<u64, BuildHasherDefault<IdentityHasher>> = HashSet::default();
-    let mut priorities: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>> = HashMap::default();
     let mut generated = 0;
     let mut depth = 0;
     let mut verdict = match start.violation() {
@@ -99,7 +124,7 @@ pub(super) fn walk<S: Describe>(
     'paths: while generated < steps && !matches!(verdict, Verdict::Violated(_)) {
         let mut state = start.clone();
         let mut path = Vec::new();
-        priorities.clear();
+        scheduler.priorities.clear();
         generated += 1;
         loop {
             if let Some((limits, on_progress)) = &mut limits
@@ -109,15 +134,7 @@ pub(super) fn walk<S: Describe>(
                 break 'paths;
             }
 
-            let mut actions = Vec::new();
-            state.actions(&mut actions);
-            let priority = |action: &&S::Action| {
-                *priorities.entry(state.action_id(**action)).or_insert_with(|| rng.random())
-            };
-            let Some(urgent) = actions.iter().max_by_key(priority) else { break };
-            let is_uniform = rng.random_ratio(UNIFORM_PERCENT, 100);
-            let action =
-                if is_uniform { actions[rng.random_range(0..actions.len())] } else { *urgent };
+            let Some(action) = scheduler.choose(&state) else { break };
             path.push(action);
             if let Some(behaviour) = &mut behaviour {
                 state.record(action, behaviour);

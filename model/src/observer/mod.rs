@@ -21,6 +21,9 @@ pub trait Observer {
     /// Called when a replica writes the batch of one step.
     fn write(&mut self, _at: NodeId, _batch: &Batch) {}
 
+    /// Called when a node's oldest unsynced batch becomes durable, before its tokens are delivered.
+    fn sync(&mut self, _at: NodeId) {}
+
     /// Called when a membership state machine emits an effect.
     fn member_effect(&mut self, _at: NodeId, _effect: &MemberEffect) {}
 

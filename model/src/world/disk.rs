@@ -65,7 +65,7 @@ impl Batch {
 }
 
 impl Cell {
-    fn stored(&self) -> Stored {
+    pub(crate) fn stored(&self) -> Stored {
         match self {
             Self::Sound(record) => Stored::Found(record.clone()),
             Self::Corrupt => Stored::Corrupt,

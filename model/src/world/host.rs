@@ -92,10 +92,14 @@ impl Host {
     /// Starts a new incarnation of the process.
     pub(crate) fn start(&mut self, id: NodeId, config: &Arc<Config>) {
         self.starts += 1;
-        let incarnation = Incarnation(id.0 * 16 + u64::from(self.starts));
-        let mut replica = Replica::new(id, incarnation, Arc::clone(config));
+        let mut replica = Replica::new(id, self.incarnation(id), Arc::clone(config));
         replica.step(&mut self.disk, Input::Time(Self::TIME), &mut Vec::new());
         self.replica = Some(replica);
+    }
+
+    /// Returns the latest incarnation of this node, whose id is given.
+    pub(crate) fn incarnation(&self, id: NodeId) -> Incarnation {
+        Incarnation(id.0 * 16 + u64::from(self.starts))
     }
 
     /// Ends the process. Of the unsynced batches the first `keep` survive.

@@ -89,6 +89,19 @@ impl World {
         mutant: Option<Mutant>,
         apply: &mut dyn FnMut(&mut Self, Action),
     ) -> Self {
+        let mut world = Self::started(plan, mutant, &mut ());
+        if let Some(op) = plan.begins_after {
+            world.warm_up_to(op, apply);
+        }
+        world
+    }
+
+    /// Returns the state before the warm-up.
+    pub(crate) fn started(
+        plan: &WorldPlan,
+        mutant: Option<Mutant>,
+        observer: &mut dyn Observer,
+    ) -> Self {
         let setup = Setup::new(plan, mutant);
         let _guard = mutants::enable(mutant);
         let mut world = Self {
@@ -104,17 +117,14 @@ impl World {
             setup: Hashed::new(setup),
         };
 
-        if let Err(panic) = panics::catch(|| world.start_all(plan)) {
+        if let Err(panic) = panics::catch(|| world.start_all(plan, observer)) {
             world.ghost.make_mut().note_panic(format!("While the nodes start, {panic}"));
-        }
-        if let Some(op) = plan.begins_after {
-            world.warm_up_to(op, apply);
         }
         world
     }
 
     /// Starts every node with the view, the records and the suspicions that the plan gives it.
-    fn start_all(&mut self, plan: &WorldPlan) {
+    fn start_all(&mut self, plan: &WorldPlan, observer: &mut dyn Observer) {
         for at in 0..self.hosts.len() {
             let is_behind = plan.behind.contains(&(at as u8));
             let decreed = self.setup.decreed_views[usize::from(plan.decreed)];
@@ -125,16 +135,16 @@ impl World {
             for key in self.setup.other_keys_of(at) {
                 self.hosts[at].make_mut().disk.hold_tombstone(key);
             }
-            self.start(at, &mut ());
+            self.start(at, observer);
         }
 
         for Suspicion { node, other } in plan.suspicions.iter().copied() {
-            self.suspect(node, other, true, &mut ());
+            self.suspect(node, other, true, observer);
         }
         if self.reduces(Reduction::BuiltTrees) {
             for at in 0..self.hosts.len() {
                 while self.hosts[at].timers.contains(&Timer::Trees) {
-                    self.input(at, Input::Timeout(Timer::Trees), &mut ());
+                    self.input(at, Input::Timeout(Timer::Trees), observer);
                 }
             }
         }
@@ -347,16 +357,16 @@ impl World {
             self.install_view(at, view, observer);
         }
         if !self.setup.plan.distant.is_empty() {
-            self.measure_peers(at);
+            self.measure_peers(at, observer);
         }
     }
 
     /// Gives a node its peers' latencies, which decide whom it asks first.
-    fn measure_peers(&mut self, at: usize) {
+    fn measure_peers(&mut self, at: usize, observer: &mut dyn Observer) {
         for peer in (0..self.hosts.len() as u8).filter(|peer| usize::from(*peer) != at) {
             let ms = if self.setup.plan.distant.contains(&peer) { DISTANT_MS } else { 1 };
             let latency = Latency { read_ms: ms, write_ms: ms };
-            self.input(at, Input::Latency { node: self.node(peer), latency }, &mut ());
+            self.input(at, Input::Latency { node: self.node(peer), latency }, observer);
         }
     }
 
@@ -502,6 +512,7 @@ impl World {
                         Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
                     }
                 }
+                Act::Sync => observer.sync(id),
                 Act::TrueClaims(properties) => observer.exercise(*properties),
                 Act::FalseClaim(violation) => self.note_false_claim(violation),
                 Act::Write(written) => {

@@ -38,7 +38,7 @@ impl World {
     }
 
     /// Returns the values that lose to another once `op` writes to a last-write-wins register.
-    fn overwritten(&self, op: Op) -> Vec<u128> {
+    pub(crate) fn overwritten(&self, op: Op) -> Vec<u128> {
         let is_register = self.setup.plan.kind == Kind::Register;
         if !is_register || !self.ghost.last_write_wins || !self.task(op).kind.is_entry() {
             return Vec::new();

@@ -49,6 +49,8 @@ pub(crate) enum Act {
     Effect(Effect),
     /// The process wrote to its disk.
     Write(Written),
+    /// The oldest unsynced batch became durable.
+    Sync,
     /// The process made true claims, which exercise these properties.
     TrueClaims(PropertySet),
     /// The process claimed something that its disk contradicts.
@@ -156,6 +158,7 @@ impl Turn {
 impl Host {
     /// Makes the oldest batch durable and delivers its sync tokens.
     fn sync(&mut self, setup: &Setup, view: Option<&View>, acts: &mut Vec<Act>) {
+        acts.push(Act::Sync);
         for token in self.disk.sync() {
             self.take(setup, view, Input::Synced(token), acts);
         }
