@@ -94,3 +94,47 @@ fn a_replayed_scenario_catches_its_mutant() {
         cartwheel(&["simulate", "--replay", &replay, "--mutant", mutant, "--save", saved]);
     assert!(code == 1 && said.contains("cartwheel simulate --replay"), "{code}: {said}");
 }
+
+/// Runs `campaign --replay`. Returns its exit code and output, and those of `check` on its history.
+fn replay(arguments: &[&str]) -> [(i32, String); 2] {
+    let store = tempfile::tempdir().expect("a directory");
+    let store = store.path().to_str().expect("a path in UTF-8");
+    let replayed =
+        cartwheel(&[&["campaign", "-v", "--store", store, "--replay"], arguments].concat());
+    [replayed, cartwheel(&["check", "-v", &format!("{store}/latest")])]
+}
+
+#[test]
+fn nodes_that_alone_have_a_mutant_differ_from_the_model() {
+    for (mutant, preset, fact) in [
+        ("flip-bit", "siblings", "only on nodes Sent("),
+        ("ack-one-copy-early", "siblings", "only on nodes n1 replies"),
+        ("background-skips-cache", "hints", "only on nodes n2 sends"),
+        ("forget-cancelled", "cart-retry", "only on nodes n1 stores"),
+        ("targets-only-cached", "hint-for-all-owners", "as a hint for n1 n2"),
+    ] {
+        for (code, said) in replay(&[preset, "--seeds", "1..50", "--mutant", mutant]) {
+            let differs = said.contains("✗ the nodes differed") && said.contains(fact);
+            assert!(code == 1 && differs, "{mutant}: {code}: {said}");
+        }
+    }
+}
+
+#[test]
+fn mutated_nodes_follow_the_saved_paths_of_their_mutants() {
+    let saved = Path::new(env!("CARGO_MANIFEST_DIR")).join("model/tests/replays");
+    let mut followed = 0;
+    for file in saved.read_dir().expect("the saved paths") {
+        let file = file.expect("an entry").path();
+        let [(code, said), (checked, _)] = replay(&[file.to_str().expect("a path in UTF-8")]);
+        if code == 254 && said.contains("real nodes cannot follow") {
+            continue;
+        }
+        // Most of these violations show only on the disks.
+        let expected = i32::from(said.contains(", mutant "));
+        let matches = said.contains("✓ the nodes matched") && !said.contains("ended early");
+        assert!([code, checked] == [expected; 2] && matches, "{}: {code}: {said}", file.display());
+        followed += 1;
+    }
+    assert!(followed >= 50, "only {followed} paths were followed");
+}

@@ -21,7 +21,7 @@ jobs:
           [presets, verify, simulator, mutants, campaigns, cas, console, memory, scale, fuzz,
            benchmarks, docs, drills, kernel, hosts, power, upgrade, targets, overloaded, deployments,
            manifests, dist, controls, zones, bursts, barriers, openapi, movement, assertions,
-           os_errors, compose, toolchains, install]
+           os_errors, compose, toolchains, install, replays]
     steps:
       - uses: actions/checkout@v7
         with:

@@ -37,6 +37,7 @@ mod reaping;
 mod reference;
 mod refusals;
 mod repeats;
+mod replays;
 mod resources;
 mod responses;
 mod restores;

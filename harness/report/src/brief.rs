@@ -6,7 +6,7 @@ use quick_junit::{NonSuccessKind, Report, TestCaseStatus, TestSuite};
 
 use super::{
     Explained, Summary, audit, history::History, junit, markdown, monitors, property::Status,
-    statistics,
+    replay, statistics,
 };
 use crate::run_dir::RunDir;
 
@@ -25,12 +25,13 @@ pub fn judge<C: Explained>(
 }
 
 /// Lists the violations and any errors that may explain them, without reading the history again.
-fn violations(judged: &Judged<impl Explained>) -> String {
+pub fn violations(judged: &Judged<impl Explained>) -> String {
     let writable = judged.always_writable.clone().unwrap_or_default();
     let mut properties = judged.check.properties(&History::default(), &writable);
     properties.extend(statistics::objectives(judged));
     properties.extend(judged.monitors.iter().map(|found| monitors::property(found, true)));
     properties.extend(judged.ending.audit.iter().flat_map(|found| audit::properties(found, true)));
+    properties.extend(judged.ending.replay.iter().map(replay::property));
     properties.retain(|property| property.status == Status::Violated);
     let sentences = properties.into_iter().map(|property| property.sentence);
     let errors = judged.ending.unexpected_errors.iter().cloned();
@@ -45,7 +46,7 @@ fn violations(judged: &Judged<impl Explained>) -> String {
         .join("; ")
 }
 
-/// Writes the reports of a campaign that is invalid or unknown.
+/// Writes the reports of a campaign that has no others.
 ///
 /// # Errors
 /// A file cannot be written.
@@ -56,11 +57,13 @@ pub fn write(dir: &RunDir, verdict: Verdict, why: &str) -> anyhow::Result<()> {
     dir.write("summary.md", &markdown::render(&Summary::new(verdict, why.to_owned(), None)))
 }
 
-/// Returns a test suite with one failure if the verdict is invalid, and otherwise with one error.
+/// Returns a test suite with one case: a failure if the verdict is invalid, an error if unknown.
 pub fn suite(verdict: Verdict, why: &str) -> TestSuite {
-    let is_invalid = verdict == Verdict::Invalid;
-    let kind = if is_invalid { NonSuccessKind::Failure } else { NonSuccessKind::Error };
-    let status = TestCaseStatus::non_success(kind);
+    let status = match verdict {
+        Verdict::Valid => TestCaseStatus::success(),
+        Verdict::Invalid => TestCaseStatus::non_success(NonSuccessKind::Failure),
+        Verdict::Unknown => TestCaseStatus::non_success(NonSuccessKind::Error),
+    };
     let mut suite = TestSuite::new("campaign");
     suite.add_test_case(junit::case("the campaign is valid", status, why, ""));
     suite

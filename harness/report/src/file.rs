@@ -18,7 +18,7 @@ use super::{
     brief, diagnosis,
     explained::Explained,
     history::History,
-    page, property,
+    page, property, replay,
     story::class_name,
     summary::{Summary, availability, list},
     timeline::{Anchor, Finding, Model, element_name},
@@ -152,7 +152,11 @@ fn run_checker(
     Ok(checked)
 }
 
-fn explain<C: Explained>(path: &Path, judged: &Judged<C>) -> serde_json::Result<Checked> {
+/// Explains the verdict on the history at `path`.
+pub(crate) fn explain<C: Explained>(
+    path: &Path,
+    judged: &Judged<C>,
+) -> serde_json::Result<Checked> {
     // If the file cannot be read, the checker has already said so.
     let history = History::read(path, judged.check.lost()).unwrap_or_default();
     let subject = path.display().to_string();
@@ -161,7 +165,10 @@ fn explain<C: Explained>(path: &Path, judged: &Judged<C>) -> serde_json::Result<
         Some(faults) => summary.note_faults(faults, &history, judged.ending.is_live),
         None => summary.facts.push(("faults", list(&history.faults.counts()))),
     }
-    summary.facts.extend(availability(&history));
+    match &judged.ending.replay {
+        Some(replay) => replay::explain(replay, &mut summary),
+        None => summary.facts.extend(availability(&history)),
+    }
     Ok(Checked {
         summary,
         results: serde_json::to_value(judged)?,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cartwheel_campaign::executor::{Check, Results};
+use cartwheel_campaign::executor::{Check, Judged, Results};
 use cartwheel_checker::Verdict;
 use cartwheel_text::{mask_credentials, printable};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
@@ -19,8 +19,17 @@ pub(crate) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
     let mut suite = TestSuite::new(format!("campaign {}", results.workload));
     suite.set_time(Duration::from_secs(results.time_limit_s));
     suite.add_property(("seed", results.seed.to_string().as_str()));
+    render_into(suite, &results.judged, summary, &results.command)
+}
 
-    let reproduce = format!("reproduce: {}", results.command);
+/// Adds the cases of a verdict to an empty suite, and renders it.
+pub(crate) fn render_into(
+    mut suite: TestSuite,
+    judged: &Judged<impl Check>,
+    summary: &Summary,
+    command: &str,
+) -> anyhow::Result<String> {
+    let reproduce = format!("reproduce: {command}");
     let explanations = summary.explanations().into_iter();
     let explanation: String =
         explanations.map(|(label, text)| format!("{label}: {text}\n")).collect();
@@ -40,8 +49,8 @@ pub(crate) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
         suite.add_test_case(case(name, TestCaseStatus::skipped(), text, ""));
     }
 
-    let totals = results.judged.check.totals();
-    let error = totals.error.or_else(|| results.judged.undecided());
+    let totals = judged.check.totals();
+    let error = totals.error.or_else(|| judged.undecided());
     let status = match error {
         None => TestCaseStatus::success(),
         Some(_) if totals.verdict == Verdict::Unknown => {

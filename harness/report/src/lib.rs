@@ -23,6 +23,7 @@ mod monitors;
 mod page;
 mod pattern;
 mod property;
+mod replay;
 pub mod run_dir;
 mod statistics;
 mod story;
@@ -46,6 +47,7 @@ pub use failure::Failure;
 pub use file::{Checked, Checker, check_file};
 pub use measurements::Measurements;
 pub use property::Promise;
+pub use replay::write_replay;
 pub use summary::FSYNC;
 pub use summary::Summary;
 

@@ -23,6 +23,7 @@ use super::{
     history::{Counts, History},
     monitors,
     property::{self, Property, Status},
+    replay,
     statistics::{self, Statistics},
     story::Story,
 };
@@ -91,6 +92,7 @@ impl Summary {
         summary
             .properties
             .extend(judged.monitors.iter().map(|it| monitors::property(it, is_conclusive)));
+        summary.properties.extend(ending.replay.iter().map(replay::property));
         summary.requested = summary.properties[standard..].iter().map(|it| it.claim).collect();
         if totals.verdict != Verdict::Invalid {
             summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));

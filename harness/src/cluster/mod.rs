@@ -1,6 +1,8 @@
-//! Clusters of real processes, which implement [`cartwheel_campaign::cluster_api::Cluster`].
+//! Clusters of real processes. All but the gated ones implement
+//! [`cartwheel_campaign::cluster_api::Cluster`].
 
 mod exit;
+pub(crate) mod gated;
 mod group;
 mod log;
 pub mod process;

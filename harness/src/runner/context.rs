@@ -43,7 +43,8 @@ impl<'a> RunContext<'a> {
         spec: &CampaignSpec,
         series: Option<OnViolation<'a>>,
     ) -> anyhow::Result<Self> {
-        let dir = RunDir::create(&spec.args.store, spec.workload.name())?;
+        let name = if spec.args.replay.is_some() { "replay" } else { spec.workload.name() };
+        let dir = RunDir::create(&spec.args.store, name)?;
         brief::write(&dir, Verdict::Unknown, "the campaign did not finish")?;
         if series.is_none() {
             dir.make_latest()?;

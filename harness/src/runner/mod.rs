@@ -17,6 +17,7 @@ mod judge;
 mod key_traces;
 mod network;
 mod outcome;
+mod replay;
 mod series;
 mod shrink;
 mod simulated;
@@ -56,15 +57,18 @@ pub use outcome::Outcome;
 /// ledger, and a flush would fail on a full disk.
 const UNSTRESSED: [&str; 2] = ["corrupt", "disk-full"];
 
-/// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
-/// processes of this binary, and whose stores `read` can read. It must be called from the main
-/// thread, outside any async runtime.
+/// Runs one campaign, the series of `--seeds`, the reruns of `--shrink` or the paths of `--replay`,
+/// on nodes that are processes of this binary, and whose stores `read` can read. It must be called
+/// from the main thread, outside any async runtime.
 pub fn run(spec: &CampaignSpec, read: ReadStore) -> Outcome {
     try_run(spec, read).unwrap_or_else(|error| Outcome::of_error(&error))
 }
 
 fn try_run(spec: &CampaignSpec, read: ReadStore) -> anyhow::Result<Outcome> {
     let builds = &Builds::pin(spec)?;
+    if let Some(name) = &spec.args.replay {
+        return replay::run(spec, name, builds.own.path());
+    }
     match (&spec.args.shrink, &spec.args.seeds) {
         (Some(dir), _) => shrink::run(spec, dir, builds.own.path()),
         (None, Some(seeds)) => {

@@ -49,7 +49,7 @@ pub use plan::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, majority};
 pub use results::{AdditionTraces, Against, Check, Results, Totals, TraceStep};
 pub use sla::{Samples, Sla, SlaResults};
 pub use stop::Stop;
-pub use verdict::{Ending, Judged, Judgement, Record, Required, Setup};
+pub use verdict::{Difference, Ending, Judged, Judgement, Record, Replayed, Required, Setup};
 pub use versions::{Binaries, Binary, RunningSince, Versions};
 pub use write_gap::WriteGapResults;
 

@@ -86,7 +86,7 @@ pub struct Ending {
     pub missing_evidence: Vec<String>,
     /// Unexpected node exits and errors.
     pub unexpected_errors: Vec<String>,
-    /// The property that a step of a simulated cluster has violated.
+    /// The property that a step of a simulated cluster or of a replay has violated.
     pub violation: Option<String>,
     /// Why the harness lost a remote host. That may have happened at any time, so neither
     /// availability nor the SLA is judged.
@@ -115,6 +115,36 @@ pub struct Ending {
     /// Whether the nodes were real processes.
     #[serde(rename = "live?", skip_serializing_if = "std::ops::Not::not")]
     pub is_live: bool,
+    /// How the nodes compared with the model, if they followed one of its paths.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replay: Option<Replayed>,
+}
+
+/// How real nodes compared with the model on one of its paths.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
+pub struct Replayed {
+    /// The number of steps after which they matched, with those before and after the path itself.
+    pub step_count: u64,
+    /// Whether that was every step.
+    #[serde(rename = "complete?")]
+    pub is_complete: bool,
+    /// Where a saved path ended early, because its next step no longer exists.
+    pub ended_early: Option<String>,
+    /// The first difference.
+    pub difference: Option<Difference>,
+}
+
+/// The messages, replies and records in which real nodes differed from the model.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Difference {
+    /// The step after which they did.
+    pub step: String,
+    /// What only the model had.
+    pub model: Vec<String>,
+    /// What only the nodes had.
+    pub nodes: Vec<String>,
 }
 
 /// Everything in a history that the verdict needs besides the workload's checker. The default
@@ -477,6 +507,8 @@ impl<C: Check> Judged<C> {
         // What the harness has observed does not depend on the other events.
         verdict = verdict.and(Verdict::from_bool(ending.violation.is_none()));
         verdict = verdict.and(Verdict::from_bool(!ending.audit.iter().any(Audit::has_violation)));
+        let differs = ending.replay.iter().any(|replay| replay.difference.is_some());
+        verdict = verdict.and(Verdict::from_bool(!differs));
         verdict = verdict.and(ending.sla.as_ref().map_or(Verdict::Valid, |sla| sla.valid));
 
         *check.conclusion_mut().0 = verdict;

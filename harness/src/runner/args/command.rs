@@ -4,6 +4,7 @@
 
 use std::{ffi::OsString, ops::Range, path::Path};
 
+use cartwheel_args::quoted;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, parser::ValueSource};
 
 use super::{CampaignArgs, CampaignSpec, flags::GENERATOR_FLAGS};
@@ -11,7 +12,7 @@ use super::{CampaignArgs, CampaignSpec, flags::GENERATOR_FLAGS};
 /// Flags that only affect the output.
 const OUTPUT_FLAGS: [&str; 4] = ["store", "keep_data", "verbose", "skip_simulator"];
 /// Flags whose values the harness replaces for each run.
-const REPLACED_FLAGS: [&str; 5] = ["seed", "seeds", "on", "schedule", "rate"];
+const REPLACED_FLAGS: [&str; 6] = ["seed", "seeds", "on", "schedule", "rate", "replay"];
 /// Flags whose defaults come from the file of `--schedule`.
 const ADOPTED_FLAGS: [&str; 3] = ["nodes", "zones", "time_limit"];
 /// Flags whose defaults come from the file of `--target`.
@@ -111,13 +112,30 @@ impl CampaignSpec {
         self.with_arguments(quoted(&binary.to_string_lossy()), &format!("--seed {seed}"))
     }
 
+    /// Returns the command that replays the paths of `name`, with `seeds` after that name.
+    pub(in crate::runner) fn replay_command(&self, name: &str, seeds: &str) -> String {
+        format!(
+            "{} campaign --replay {}{seeds}{}",
+            self.program(),
+            quoted(name),
+            self.typed_flags()
+        )
+    }
+
     fn command_with(&self, seeds: &str) -> String {
-        let program = match self.mutant() {
+        self.with_arguments(self.program(), seeds)
+    }
+
+    fn program(&self) -> String {
+        match self.mutant() {
             Some(_) if self.is_unoptimized => "cargo run --features mutants --".to_owned(),
             Some(_) => "cargo run --release --features mutants --".to_owned(),
             None => quoted(self.typed.binary.as_deref().unwrap_or("cartwheel")),
-        };
-        self.with_arguments(program, seeds)
+        }
+    }
+
+    fn typed_flags(&self) -> String {
+        self.typed.words.iter().map(|word| format!(" {}", quoted(word))).collect()
     }
 
     fn with_arguments(&self, mut command: String, seeds: &str) -> String {
@@ -128,8 +146,7 @@ impl CampaignSpec {
         if let Some(path) = &self.args.schedule {
             command += &format!(" --schedule {}", quoted(&path.display().to_string()));
         }
-        command.extend(self.typed.words.iter().map(|word| format!(" {}", quoted(word))));
-        format!("{command} --rate {}", self.rate())
+        format!("{command}{} --rate {}", self.typed_flags(), self.rate())
     }
 }
 
@@ -160,14 +177,4 @@ fn is_default(words: &[String]) -> bool {
         CampaignArgs::from_arg_matches(&matches).ok()
     };
     parse(words) == parse(&[])
-}
-
-/// Quotes a text as one word of a shell.
-pub(super) fn quoted(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./=:,".contains(&byte);
-    if text.bytes().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }

@@ -27,12 +27,17 @@ use super::{
 pub(super) const GENERATOR_FLAGS: [&str; 5] =
     ["nemesis", "fault_every", "fault_for", "long_cut", "single_faults"];
 
+/// The flags that apply to `--replay`. A path decides everything else.
+const REPLAY_FLAGS: [&str; 8] =
+    ["replay", "seed", "seeds", "mutant", "node_option", "store", "keep_data", "verbose"];
+
 /// The flags that `-h` shows.
 const COMMON_FLAGS: &[&str] = &[
     "time_limit",
     "seed",
     "seeds",
     "shrink",
+    "replay",
     "nemesis",
     "fault_every",
     "nodes",
@@ -62,6 +67,8 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --seeds 1..20 --time-limit 30s --require availability
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --shrink store/latest
+  cartwheel campaign --replay out/sloppy-stale-read.replay   # from `model check --save out`
+  cartwheel campaign --replay quorums --seeds 1..100 --node-option engine=sled
   cartwheel campaign --nodes 7 --n 5 --without read-repair,anti-entropy
   cartwheel campaign --w 1 --nemesis partition,wipe --lose-disks 1
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
@@ -77,6 +84,8 @@ Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.";
     let shrinking = ["shrink", "shrink_for"];
     let is_shrinking = shrinking.contains(&flag.get_id().as_str());
     let flag = if is_shrinking { flag } else { flag.conflicts_with_all(shrinking) };
+    let is_replaying = REPLAY_FLAGS.contains(&flag.get_id().as_str());
+    let flag = if is_replaying { flag } else { flag.conflicts_with("replay") };
     flag.hide_short_help(!is_common)
 })]
 #[command(after_help = "Use --help for all options, the list of nemeses and examples.")]
@@ -98,6 +107,10 @@ pub struct CampaignArgs {
     #[arg(long, default_value = "15m", value_name = "DURATION", value_parser = parse_time_limit,
         requires = "shrink")]
     pub shrink_for: Duration,
+    /// Step real nodes along a path of the model, and compare them with it after every step: a
+    /// .replay file, or a random path through a preset or a subject for each seed
+    #[arg(long, value_name = "FILE|PRESET", value_parser = cartwheel_model::cli::name_or_file)]
+    pub replay: Option<String>,
     /// Comma-separated nemeses (--help lists them), or none
     #[arg(long, default_value_t = Nemeses(Nemesis::DEFAULT.to_vec()), value_name = "NAMES",
         value_parser = parse_nemeses, help_heading = "Faults")]
@@ -162,8 +175,8 @@ pub struct CampaignArgs {
     /// What the write quorum counts: node or zone [default: as `init` chooses]
     #[arg(long, value_name = "UNIT", value_parser = zones::parse_spread, help_heading = "Cluster")]
     pub spread: Option<Spread>,
-    /// Break a rule on purpose: a mutant of the protocol, skip-fsync, ack-before-commit or
-    /// lose-base (requires a build with mutants)
+    /// Break a rule on purpose: a mutant of the protocol, skip-fsync, ack-before-commit,
+    /// lose-base or flip-bit (requires a build with mutants)
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     pub mutant: Option<String>,
     /// Set an option of `serve` on every node; may be repeated

@@ -146,8 +146,8 @@ fn unoptimized_build_lowers_only_the_default_rate_of_live_campaigns() {
 
 #[test]
 fn a_word_with_spaces_is_quoted_for_the_shell() {
-    assert_eq!(super::command::quoted("store/latest/schedule.json"), "store/latest/schedule.json");
-    assert_eq!(super::command::quoted("my store/it's.json"), r"'my store/it'\''s.json'");
+    assert_eq!(cartwheel_args::quoted("store/latest/schedule.json"), "store/latest/schedule.json");
+    assert_eq!(cartwheel_args::quoted("my store/it's.json"), r"'my store/it'\''s.json'");
 }
 
 #[test]
