@@ -486,7 +486,7 @@ fn check_excuses_quote_guarantees(source: &Source, page: &str) -> Vec<Complaint>
 /// The page whose first table has the driver's duties and their tests.
 const DUTIES: &str = "docs/reference/rules/storage.md";
 
-/// Checks that every duty names tests of the node that exist and are not ignored.
+/// Checks that every duty names tests of the node that exist, and are ignored only for a need.
 fn check_duties_have_tests(page: &str, sources: &[Source]) -> Vec<Complaint> {
     let table = page.lines().skip_while(|line| !line.starts_with("| Duty |"));
     let rows: Vec<_> = table.take_while(|line| line.starts_with('|')).skip(2).collect();
@@ -499,8 +499,9 @@ fn check_duties_have_tests(page: &str, sources: &[Source]) -> Vec<Complaint> {
         let mut of_node = sources.iter().filter(is_of_node);
         let found = of_node.find_map(|source| source.text.split_once(&format!("fn {name}(")));
         let attributes = found.and_then(|(before, _)| before.rsplit("\n\n").next());
+        let attributes = attributes.map(|text| text.replace("#[ignore = \"needs ", ""));
         if attributes.is_none_or(|attributes| attributes.contains("#[ignore")) {
-            complaints.push(format!("{DUTIES}: `{name}` is not a default test of the node"));
+            complaints.push(format!("{DUTIES}: `{name}` is ignored, or no test of the node"));
         }
     }
     complaints

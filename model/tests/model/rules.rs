@@ -64,14 +64,14 @@ fn read_source(path: &str) -> String {
     fs::read_to_string(in_repository(path)).unwrap_or_default()
 }
 
-/// Returns whether the section links to a file below `dir` with a test that runs by default.
-fn links_test(section: &Section<'_>, dir: &str, name: &str) -> bool {
+/// Returns whether the section links to a file below `dir` with this test, ignored or not.
+fn links_test(section: &Section<'_>, dir: &str, name: &str, is_ignored: bool) -> bool {
     source_links(section.text).into_iter().any(|(_, path)| {
         let source = read_source(path);
         let Some((before, _)) = source.split_once(&format!("fn {name}(")) else { return false };
         let attributes = before.rsplit("\n\n").next().unwrap_or_default();
         let is_test = attributes.contains("#[test]") || attributes.contains("#[tokio::test");
-        path.contains(dir) && is_test && !attributes.contains("ignore")
+        path.contains(dir) && is_test && attributes.contains("#[ignore") == is_ignored
     })
 }
 
@@ -89,9 +89,12 @@ fn shows_rule(section: &Section<'_>, command: &str) -> bool {
             let is_saved = path == format!("model/simulator/seeds/{name}.json");
             of_rule(name).is_some() && is_saved && in_repository(path).exists()
         }
-        ["cargo", "test", "--workspace", "--lib", name] => links_test(section, "src/", name),
+        ["cargo", "test", "--workspace", "--lib", name] => links_test(section, "src/", name, false),
         ["cargo", "test", "--workspace", "--test", target, name] => {
-            links_test(section, &format!("tests/{target}/"), name)
+            links_test(section, &format!("tests/{target}/"), name, false)
+        }
+        ["cargo", "test", "--workspace", "--test", target, "--", "--ignored", name] => {
+            links_test(section, &format!("tests/{target}/"), name, true)
         }
         _ => false,
     }

@@ -174,18 +174,15 @@ mod tests {
     use super::*;
     use crate::engine::{self, EngineKind, Options};
 
-    /// Returns the findings of 40 commits, or `None` if the file system does not show dirty pages.
-    fn findings(kind: EngineKind, fdatasync: bool, key: fn(u8) -> Bytes) -> Option<String> {
+    /// Returns the findings of 40 commits.
+    fn findings(kind: EngineKind, fdatasync: bool, key: fn(u8) -> Bytes) -> String {
         // The usual temporary directory is often a tmpfs.
         let binary = std::env::current_exe().expect("a path");
         let dir = tempfile::tempdir_in(binary.parent().expect("a parent")).expect("a directory");
         let file = dir.path().join("findings");
         let audit = CommitAudit::open(&file, dir.path()).expect("a file");
-        if !audit.checks_fsync.load(Relaxed) {
-            let why = "skipped: counting dirty pages needs Linux 6.5 and a disk's file system";
-            writeln!(io::stderr(), "{why}").expect("it is printed");
-            return None;
-        }
+        let needs = "counting dirty pages needs Linux 6.5 and a disk's file system";
+        assert!(audit.checks_fsync.load(Relaxed), "{needs}");
 
         let audit = Some(Arc::new(audit));
         let options = Options { fdatasync, audit, cache_bytes: 1 << 20, ..Options::default() };
@@ -196,16 +193,17 @@ mod tests {
             batch.write(key(fill), Some(vec![fill; 100_000].into()));
             engine.commit(batch).expect("it commits");
         }
-        Some(fs::read_to_string(file).expect("the findings"))
+        fs::read_to_string(file).expect("the findings")
     }
 
     #[test]
+    #[ignore = "needs cachestat"]
     fn only_a_missing_fsync_is_a_finding_and_sled_is_not_checked() {
-        let Some(sound) = findings(EngineKind::Fjall, true, |_| "k".into()) else { return };
+        let sound = findings(EngineKind::Fjall, true, |_| "k".into());
         assert_eq!(sound, "checked 1\nchecked 16\nchecked 16\n");
-        let Some(unsynced) = findings(EngineKind::Fjall, false, |_| "k".into()) else { return };
+        let unsynced = findings(EngineKind::Fjall, false, |_| "k".into());
         assert_eq!(unsynced.matches("unsynced").count(), 1, "{unsynced}");
-        assert_eq!(findings(EngineKind::Sled, false, |_| "k".into()).unwrap_or_default(), "");
+        assert_eq!(findings(EngineKind::Sled, false, |_| "k".into()), "");
     }
 
     /// An engine that commits each write by itself.
@@ -277,11 +275,9 @@ mod tests {
 
     /// The first byte of a key tells records from metadata, such as views and votes.
     #[test]
+    #[ignore = "needs cachestat"]
     fn commit_is_fsynced_whatever_its_keys() {
-        let Some(found) = findings(EngineKind::Fjall, true, |first| vec![first, b'k'].into())
-        else {
-            return;
-        };
+        let found = findings(EngineKind::Fjall, true, |first| vec![first, b'k'].into());
         assert_eq!(found, "checked 1\nchecked 16\nchecked 16\n");
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn additions(numbers: RangeInclusive<u64>) -> Operation {
 }
 
 #[test]
-#[ignore = "slow: recovers each engine forty times"]
+#[ignore = "needs FUSE; slow: recovers each engine forty times"]
 fn large_cart_keeps_every_acknowledged_addition() {
     on_each_engine(|disks, kind| {
         let start = |disk| start(open(kind, &disks.dir(disk).join("store")).unwrap());

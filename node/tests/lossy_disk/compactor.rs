@@ -18,7 +18,7 @@ use cartwheel_node::{
 
 use crate::{
     disk::{LossyDisks, SpaceQuery},
-    mount_or_skip, open,
+    open,
 };
 
 const DISK: &str = "running";
@@ -143,12 +143,13 @@ fn key(number: u64) -> Bytes {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn power_loss_during_a_reclaim_loses_and_resurrects_nothing() {
     const KEYS: u64 = 400;
     const REMOVED: u64 = 100;
     /// The number of space queries before the one in the middle of the merge into the last level.
     const EARLIER_QUERIES: u64 = 4;
-    let Some(disks) = mount_or_skip() else { return };
+    let disks = LossyDisks::mount();
     let mut store = Store::create(&disks);
     store.write(0..KEYS);
     store.commit(0..REMOVED, None);
@@ -171,8 +172,9 @@ fn power_loss_during_a_reclaim_loses_and_resurrects_nothing() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn power_loss_during_an_aborted_compaction_loses_nothing() {
-    let Some(disks) = mount_or_skip() else { return };
+    let disks = LossyDisks::mount();
     let mut store = Store::create(&disks);
     let at_start = store.next_query(Store::fill_memtable);
 

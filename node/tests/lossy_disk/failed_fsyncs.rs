@@ -22,7 +22,7 @@ use fuser::Errno;
 
 use crate::{
     disk::{Fault, Filter, LossyDisks},
-    mount_or_skip, on_each_engine,
+    on_each_engine,
     os_errors::{Rows, SMALL_CACHE_BYTES, commit, flush, open, scan},
 };
 
@@ -119,7 +119,8 @@ fn fail_a_commit(disks: &LossyDisks, kind: EngineKind) -> Rows {
 }
 
 #[test]
-fn commits_after_a_failed_one_survive_a_power_loss() {
+#[ignore = "needs FUSE"]
+fn commits_after_a_failed_one_survive_power_loss() {
     on_each_engine(|disks, kind| {
         let acknowledged = fail_a_commit(disks, kind);
         restart_and_lose_power(disks, kind, &Options::default(), &acknowledged).unwrap();
@@ -127,6 +128,7 @@ fn commits_after_a_failed_one_survive_a_power_loss() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn store_is_ruined_without_the_rewrite() {
     on_each_engine(|disks, kind| {
         let acknowledged = fail_a_commit(disks, kind);
@@ -138,8 +140,9 @@ fn store_is_ruined_without_the_rewrite() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn failed_rewrite_is_no_corruption_and_is_repeated() {
-    let Some(disks) = mount_or_skip() else { return };
+    let disks = LossyDisks::mount();
     let acknowledged = fail_a_commit(&disks, Fjall);
     let journal: Filter = |_, operation| operation == "fsync nodes/n1/fjall/0.jnl";
     disks.inject(Fault::new(0, Errno::ENOSPC, true, journal));
@@ -150,8 +153,9 @@ fn failed_rewrite_is_no_corruption_and_is_repeated() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn sled_is_not_rewritten_after_a_clean_shutdown() {
-    let Some(disks) = mount_or_skip() else { return };
+    let disks = LossyDisks::mount();
     let data = disks.format("disk").join(DATA);
     start(&data, Sled, &Options::default()).unwrap().mark_clean(Incarnation(1)).unwrap();
     // Only the rewrite and a commit write to the ledger.
@@ -162,6 +166,7 @@ fn sled_is_not_rewritten_after_a_clean_shutdown() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn salvage_does_not_write_to_a_store() {
     on_each_engine(|disks, kind| {
         let data = disks.format("disk").join(DATA);
@@ -177,7 +182,7 @@ fn salvage_does_not_write_to_a_store() {
 }
 
 #[test]
-#[ignore = "slow: recovers a store after a power loss before each change"]
+#[ignore = "needs FUSE; slow: recovers a store after a power loss before each change"]
 fn power_loss_during_the_rewrite_loses_nothing() {
     on_each_engine(|disks, kind| {
         let acknowledged = fail_a_commit(disks, kind);
@@ -196,7 +201,7 @@ fn power_loss_during_the_rewrite_loses_nothing() {
 }
 
 fn sweep(kind: EngineKind) {
-    let Some(disks) = mount_or_skip() else { return };
+    let disks = LossyDisks::mount();
     let mut violations = Vec::new();
     for skip in 0.. {
         let data = disks.format("before").join(DATA);
@@ -223,13 +228,13 @@ fn sweep(kind: EngineKind) {
 }
 
 #[test]
-#[ignore = "slow: restarts a store after each fsync"]
+#[ignore = "needs FUSE; slow: restarts a store after each fsync"]
 fn restart_after_any_failed_fsync_is_durable_in_fjall() {
     sweep(Fjall);
 }
 
 #[test]
-#[ignore = "slow: restarts a store after each fsync"]
+#[ignore = "needs FUSE; slow: restarts a store after each fsync"]
 fn restart_after_any_failed_fsync_is_durable_in_sled() {
     sweep(Sled);
 }

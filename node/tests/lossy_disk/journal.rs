@@ -15,7 +15,7 @@ use fuser::Errno;
 
 use crate::{
     disk::{Fault, Filter, LossyDisks},
-    mount_or_skip, open,
+    open,
     os_errors::{Rows, commit, scan},
 };
 
@@ -51,7 +51,7 @@ pub(crate) fn align_compression_byte(engine: &dyn Engine, store: &Path) {
 /// and a valid one follow the durable commits, whose rows the test gets.
 fn on_torn_stores(test: impl Fn(&LossyDisks, &Rows)) {
     for is_sealed in [false, true] {
-        let Some(disks) = mount_or_skip() else { return };
+        let disks = LossyDisks::mount();
         let store = disks.format("torn").join("fjall");
         let engine = open(Fjall, &store).unwrap();
         align_compression_byte(&*engine, &store);
@@ -93,6 +93,7 @@ fn assert_recovers(disks: &LossyDisks, disk: &str, rows: &Rows) {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn read_error_truncates_no_valid_prefix() {
     on_torn_stores(|disks, rows| {
         disks.inject(Fault::bad_sector("fjall/0.jnl", SECOND_READ));
@@ -104,7 +105,7 @@ fn read_error_truncates_no_valid_prefix() {
 }
 
 #[test]
-#[ignore = "slow: recovers a store after each change"]
+#[ignore = "needs FUSE; slow: recovers a store after each change"]
 fn kill_or_power_loss_at_any_step_of_the_truncation_loses_nothing() {
     // A start that fails at a change leaves the files as a kill at that moment does.
     let changes: Filter = |thread, operation| {

@@ -4,8 +4,8 @@
 //! overlays and the committer until the power fails at a random moment. The recovered store must
 //! hold a prefix of each shard's steps that includes all acknowledged ones. [`compactor`] cuts the
 //! power during compactions, [`os_errors`] fails single file operations, [`failed_fsyncs`] restarts
-//! a store after one, and [`journal`] disturbs fjall's recovery. The tests need root and /dev/fuse;
-//! without them they print a notice and pass.
+//! a store after one, and [`journal`] disturbs fjall's recovery. The tests need root and /dev/fuse,
+//! so they are ignored by default. `.ci/run slow_tests` runs them.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
@@ -39,24 +39,10 @@ const POWER_LOSSES: u64 = 50;
 /// An upper bound on the file system changes that creating a store makes.
 const MAX_CHANGES: u64 = 300;
 
-/// Mounts a lossy disk, or prints why the test is skipped. It writes directly to stderr, because
-/// libtest hides the output of a passing test.
-fn mount_or_skip() -> Option<LossyDisks> {
-    match LossyDisks::mount() {
-        Ok(disks) => Some(disks),
-        Err(reason) => {
-            let mut terminal = std::io::stderr();
-            writeln!(terminal, "skipped: no lossy disk: {reason}").unwrap();
-            None
-        }
-    }
-}
-
 /// Runs a test for each engine, on disks of its own.
 fn on_each_engine(test: impl Fn(&LossyDisks, EngineKind)) {
     for kind in EngineKind::ON_DISK {
-        let Some(disks) = mount_or_skip() else { return };
-        test(&disks, kind);
+        test(&LossyDisks::mount(), kind);
     }
 }
 
@@ -65,8 +51,9 @@ fn open(kind: EngineKind, path: &Path) -> Result<Arc<dyn Engine>, EngineError> {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn lossy_disk_keeps_synced_data_and_may_lose_the_rest() {
-    let Some(disks) = mount_or_skip() else { return };
+    let disks = LossyDisks::mount();
     let mut kept_unsynced = 0;
     for seed in 0..40 {
         let dir = disks.format("before");
@@ -95,7 +82,7 @@ fn lossy_disk_keeps_synced_data_and_may_lose_the_rest() {
 }
 
 #[test]
-#[ignore = "slow: recovers each engine fifty times"]
+#[ignore = "needs FUSE; slow: recovers each engine fifty times"]
 fn fifty_power_losses_keep_everything_acknowledged() {
     on_each_engine(|disks, kind| {
         let mut lives =
@@ -109,6 +96,7 @@ fn fifty_power_losses_keep_everything_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn data_is_lost_without_fsync() {
     on_each_engine(|disks, kind| {
         let options = Options { cache_bytes: 2 << 20, fdatasync: false, ..Options::default() };
@@ -122,6 +110,7 @@ fn data_is_lost_without_fsync() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn unsynced_data_of_a_killed_process_is_durable_once_read() {
     on_each_engine(|disks, kind| {
         for seed in 0..5 {
@@ -145,10 +134,11 @@ fn unsynced_data_of_a_killed_process_is_durable_once_read() {
 
 /// Regression test: fjall rejects a journal whose last commit is torn in the middle.
 #[test]
+#[ignore = "needs FUSE"]
 fn torn_commit_is_discarded_and_the_store_opens() {
     /// A commit's first change is the journal write, and its second is the fsync.
     const BEFORE_THE_SYNC: u64 = 2;
-    let Some(disks) = mount_or_skip() else { return };
+    let disks = LossyDisks::mount();
     let engine = open(EngineKind::Fjall, &disks.format("before").join("store")).unwrap();
     let value = |seed: u8| (seed > 0).then(|| Bytes::from(vec![seed; 1_200]));
     for seed in 1..100 {
@@ -164,6 +154,7 @@ fn torn_commit_is_discarded_and_the_store_opens() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn large_commit_is_atomic_under_power_loss() {
     on_each_engine(|disks, kind| {
         let engine = open(kind, &disks.format("before").join("store")).unwrap();
@@ -192,7 +183,7 @@ fn large_commit_is_atomic_under_power_loss() {
 }
 
 #[test]
-#[ignore = "slow: loses power before every write"]
+#[ignore = "needs FUSE; slow: loses power before every write"]
 fn store_creation_is_atomic_under_power_loss() {
     on_each_engine(|disks, kind| {
         for number in 1..MAX_CHANGES {

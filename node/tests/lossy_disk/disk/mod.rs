@@ -48,22 +48,13 @@ pub(crate) struct LossyDisks {
 
 impl LossyDisks {
     /// Mounts an empty file system.
-    ///
-    /// # Errors
-    /// Fails without root or FUSE, or if the mount is refused.
-    pub(crate) fn mount() -> Result<Self, String> {
-        if !rustix::process::geteuid().is_root() {
-            return Err("mounting needs root".into());
-        }
-        if !std::path::Path::new("/dev/fuse").exists() {
-            return Err("there is no /dev/fuse".into());
-        }
-        let mountpoint = tempfile::tempdir().map_err(|error| error.to_string())?;
+    pub(crate) fn mount() -> Self {
+        let mountpoint = tempfile::tempdir().unwrap();
         let state = Arc::new(Mutex::new(State::new()));
         let session =
             fuser::spawn_mount(Lossy(state.clone()), mountpoint.path(), &Config::default())
-                .map_err(|error| format!("the mount was refused: {error}"))?;
-        Ok(Self { state, session: Some(session), mountpoint })
+                .expect("mounting needs root and /dev/fuse");
+        Self { state, session: Some(session), mountpoint }
     }
 
     /// Creates an empty disk.
