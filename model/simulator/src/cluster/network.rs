@@ -19,7 +19,7 @@ const MIN_DELAY_GAP_US: u64 = 100_000;
 
 /// The state of a cluster's network.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Network {
+pub(super) struct NetworkState {
     wires: BTreeMap<(usize, usize), Wire>,
     /// The addresses of each DNS name of a deployment.
     pub(super) names: BTreeMap<String, Vec<String>>,
@@ -86,7 +86,7 @@ pub struct Traffic {
     pub reads: u64,
 }
 
-impl Network {
+impl NetworkState {
     /// Replaces a link, and returns the previous one.
     pub(super) fn set_link(&mut self, from: usize, to: usize, link: Link) -> Link {
         mem::replace(&mut self.wire(from, to).link, link)
