@@ -1,5 +1,7 @@
 //! Tests of the simulator through its public interface.
 
+mod anti_entropy;
+mod barriers;
 mod cluster;
 mod transfers;
 mod walks;
