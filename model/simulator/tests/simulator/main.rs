@@ -2,6 +2,6 @@
 
 mod anti_entropy;
 mod barriers;
+mod changes;
 mod cluster;
 mod transfers;
-mod walks;

@@ -1,7 +1,7 @@
 //! Membership step by step, and in scripted clusters with crashes, lost messages and partitions.
 //!
 //! Shards are stubs here. What a layout change means for data is tested with the replica and in the
-//! model. Random walks are in `model/simulator/tests/simulator/walks`.
+//! model.
 
 mod addresses;
 mod buckets;

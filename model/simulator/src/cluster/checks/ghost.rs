@@ -24,8 +24,6 @@ use crate::event::Run;
 pub(crate) struct Ghost {
     /// That of the latest process on each host.
     pub(crate) processes: Vec<ProcessGhost>,
-    /// The number of reap rounds for which all nodes were fit.
-    pub(crate) fit_rounds: u64,
     /// The lowest minimum age of the reap runs so far.
     pub(crate) min_age_ms: Option<u64>,
     /// The nodes that have ever read a wrong wall clock.

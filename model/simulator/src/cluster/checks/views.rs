@@ -25,8 +25,7 @@ impl Checks<'_> {
         let finishes = view.next().is_none() && !self.ghost.decrees.is_known(view);
         let unseen = finishes.then(|| self.ghost.decrees.unseen(view, |node| self.seen_by(node)));
         self.ghost.decrees.awaits(view, 1);
-        self.ghost.fit_rounds +=
-            u64::from(self.ghost.decrees.view_installed(node, view, latest_ms));
+        self.ghost.decrees.view_installed(node, view, latest_ms);
         if let Some(why) = unseen.flatten() {
             self.ghost.decrees.violate(Property::ChangesReachQuorum, why);
         }

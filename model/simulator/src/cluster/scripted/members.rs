@@ -45,11 +45,11 @@ pub const ROUGH: Network = network(20, 10, 120);
 /// A cluster of membership state machines that gossip every 100 ms. Nodes are addressed by number.
 #[derive(Clone, Debug)]
 pub struct Members {
-    /// Random numbers for the test and the stubs.
-    pub random: Rng,
     /// The nodes whose shards never finish catching up and draining.
     pub stuck: BTreeSet<u64>,
     cluster: Cluster,
+    /// Random numbers for the stubs.
+    random: Rng,
     /// The number of zones over which the nodes are spread.
     zones: u64,
     /// Every node that was started, with its gossip state after its latest gossip response.
@@ -213,15 +213,10 @@ impl Members {
     }
 
     /// Fails with the event log if a property was violated or an unexpected error occurred.
-    pub fn result(&self) -> Result<(), String> {
+    fn result(&self) -> Result<(), String> {
         let violation = self.cluster.violation().map(|why| format!("{}: {why}", why.property));
         let why = violation.or_else(|| self.cluster.unexpected_errors().first().cloned());
         why.map_or(Ok(()), |why| Err(self.failure(why)))
-    }
-
-    /// The number of reap rounds for which all nodes were fit.
-    pub fn fit_rounds(&self) -> u64 {
-        self.cluster.ghost.fit_rounds
     }
 
     /// All nodes, up or down.
@@ -235,7 +230,7 @@ impl Members {
     }
 
     /// Whether the node's process runs.
-    pub fn is_up(&self, node: u64) -> bool {
+    fn is_up(&self, node: u64) -> bool {
         self.cluster.is_up(host(node))
     }
 
