@@ -61,7 +61,12 @@ impl<S: State> Model for ClusterModel<S> {
     }
 
     fn properties(&self) -> Vec<stateright::Property<Self>> {
-        always_properties()
+        if self.monitor.is_none() {
+            return always_properties();
+        }
+        // stateright hashes each property's name in every state. A monitored run needs no names,
+        // because it asks the last state of a counterexample for its violation.
+        vec![stateright::Property::always("all properties hold", Self::all_hold)]
     }
 }
 
@@ -91,17 +96,19 @@ impl<S> ClusterModel<S> {
 }
 
 impl<S: State> ClusterModel<S> {
-    fn holds(&self, state: &S, property: Property) -> bool {
-        let holds = || {
-            if !looks_ahead(property) {
-                return !state.breaks(property);
-            }
-            panics::catch(|| !state.breaks(property)).unwrap_or(self.ignores_lookahead_panics)
-        };
+    fn all_hold(&self, state: &S) -> bool {
+        let hold = || S::PROPERTIES.iter().all(|property| self.holds(state, *property));
         match &self.monitor {
-            Some(monitor) => monitor.check(holds),
-            None => holds(),
+            Some(monitor) => monitor.check(hold),
+            None => hold(),
         }
+    }
+
+    fn holds(&self, state: &S, property: Property) -> bool {
+        if !looks_ahead(property) {
+            return !state.breaks(property);
+        }
+        panics::catch(|| !state.breaks(property)).unwrap_or(self.ignores_lookahead_panics)
     }
 }
 

@@ -48,7 +48,7 @@ impl Monitor {
         }
     }
 
-    /// Evaluates a property unless the run is stopped, and stops the run if it does not hold.
+    /// Evaluates a state's properties unless the run is stopped, and stops it if they do not hold.
     pub(crate) fn check(&self, holds: impl FnOnce() -> bool) -> bool {
         if self.is_stopped() || holds() {
             return true;

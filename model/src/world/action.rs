@@ -286,7 +286,7 @@ impl World {
             self.reduces(Reduction::EarlyOwnerWait) && !self.trial(at, timer).responds()
         } else if timer == Timer::Handoff && self.reduces(Reduction::IdleHandoff) {
             let turn = self.trial(at, timer);
-            turn.is_silent() && turn.host == self.hosts[at]
+            turn.is_silent() && turn.host.fingerprint() == self.hosts[at].fingerprint()
         } else {
             false
         }

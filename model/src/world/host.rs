@@ -104,18 +104,23 @@ impl Host {
 
     /// Ends the process. Of the unsynced batches the first `keep` survive.
     pub(crate) fn crash(&mut self, keep: usize) {
-        self.disk.crash(keep);
-        self.replica = None;
-        self.timers.clear();
-        self.pauses.clear();
-        self.suspects = 0;
-        self.reads = SloppyReads::default();
-        self.receipts = HintReceipts::default();
-        self.requests = 0;
-        self.view = None;
-        self.space = FreeSpace::Ample;
-        self.wants_above = None;
-        self.round_request = None;
+        *self = self.crashed(keep);
+    }
+
+    /// Returns what survives a crash, without copying the process first.
+    pub(crate) fn crashed(&self, keep: usize) -> Self {
+        let mut disk = self.disk.clone();
+        disk.crash(keep);
+        Self {
+            disk,
+            starts: self.starts,
+            is_lost: self.is_lost,
+            saved_view: self.saved_view,
+            copy: self.copy.clone(),
+            progress: self.progress,
+            drained: self.drained,
+            ..Self::new()
+        }
     }
 
     /// Loses the disk, and with it the node.

@@ -28,7 +28,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Effect, Input, Message, ReapRun, Timer,
+    Effect, Input, ReapRun, Timer,
     id::{AddId, NodeId},
     latency::Latency,
     mutants::{self, Mutant},
@@ -389,7 +389,7 @@ impl World {
         if tail[..keep].iter().any(|batch| !batch.is_empty()) {
             observer.note(Witness::CrashKept);
         }
-        self.hosts[at].make_mut().crash(keep);
+        self.hosts[at] = Hashed::new(self.hosts[at].crashed(keep));
         self.fail_attempts_at(at, observer);
         if loses {
             observer.note(Witness::CrashLost);
@@ -456,11 +456,10 @@ impl World {
 
     /// Syncs pending batches once the crash budget is spent.
     fn sync_safe_disks(&mut self, observer: &mut dyn Observer) {
-        if self.disks_are_safe() {
-            for at in (0..self.hosts.len()).filter(|at| self.is_safe(*at)).collect::<Vec<_>>() {
-                while self.hosts[at].is_up() && !self.hosts[at].disk.tail().is_empty() {
-                    self.step(at, &Cause::Sync, observer);
-                }
+        let has_tail = |host: &Host| host.is_up() && !host.disk.tail().is_empty();
+        for at in 0..self.hosts.len() {
+            while has_tail(&self.hosts[at]) && self.is_safe(at) {
+                self.step(at, &Cause::Sync, observer);
             }
         }
     }
@@ -496,6 +495,7 @@ impl World {
                     observer.input(id, input);
                     last_input = Some(input);
                 }
+                Act::Send(packet) => self.send(packet),
                 Act::Effect(effect) => {
                     observer.effect(id, effect);
                     if let Some(witness) = Witness::of_effect(last_input, effect) {
@@ -505,11 +505,11 @@ impl World {
                         Effect::Reply { number, response } => {
                             self.receive_reply(at, *number, response, last_input, observer);
                         }
-                        Effect::Send { to, message } => {
-                            self.send(id, *to, message.clone());
-                        }
                         Effect::Report(report) => self.report(at, report, observer),
-                        Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
+                        Effect::Send { .. }
+                        | Effect::Sync(_)
+                        | Effect::SetTimer { .. }
+                        | Effect::CancelTimer(_) => {}
                     }
                 }
                 Act::Sync => observer.sync(id),
@@ -528,11 +528,11 @@ impl World {
     }
 
     /// Puts a message in flight, unless its receiver is lost.
-    fn send(&mut self, from: NodeId, to: NodeId, message: Message) {
-        let is_lost = self.hosts[self.setup.index(to)].is_lost;
+    fn send(&mut self, packet: &Hashed<Packet>) {
+        let is_lost = self.hosts[self.setup.index(packet.to)].is_lost;
         if !is_lost {
             let is_set = self.reduces(Reduction::MessageSet);
-            self.network.make_mut().send(Packet { from, to, message }, is_set);
+            self.network.make_mut().send(packet, is_set);
         }
     }
 }

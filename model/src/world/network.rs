@@ -28,10 +28,10 @@ impl Network {
     }
 
     /// Puts a message in flight, unless `is_set` and an identical one is in flight already.
-    pub fn send(&mut self, packet: Packet, is_set: bool) {
-        match self.0.binary_search_by(|known| (**known).cmp(&packet)) {
+    pub fn send(&mut self, packet: &Hashed<Packet>, is_set: bool) {
+        match self.0.binary_search_by(|known| Packet::cmp(known, packet)) {
             Ok(_) if is_set => {}
-            Ok(at) | Err(at) => self.0.insert(at, Hashed::new(packet)),
+            Ok(at) | Err(at) => self.0.insert(at, packet.clone()),
         }
     }
 

@@ -45,6 +45,8 @@ pub(crate) struct Turn {
 pub(crate) enum Act {
     /// The process handled this input.
     Input(Input),
+    /// The next effect sends this packet. All worlds that take the turn share it.
+    Send(Hashed<Packet>),
     /// The process emitted this effect.
     Effect(Effect),
     /// The process wrote to its disk.
@@ -205,7 +207,11 @@ impl Host {
                     self.timers.remove(timer);
                 }
                 Effect::Report(report) => self.note_report(setup, report),
-                Effect::Reply { .. } | Effect::Send { .. } => {}
+                Effect::Send { to, message } => {
+                    let packet = Packet { from: node, to: *to, message: message.clone() };
+                    acts.push(Act::Send(Hashed::new(packet)));
+                }
+                Effect::Reply { .. } => {}
             }
             acts.push(Act::Effect(effect));
         }
