@@ -5,20 +5,24 @@ use std::{
     collections::BTreeMap,
     fmt, io, iter,
     ops::Bound,
+    sync::Arc,
 };
 
 use bytes::Bytes;
 use cartwheel_driver::engine::{Format, StorageError, Tree, Writes};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+/// The key of an entry. Unlike `Bytes`, it is compared by optimized code in every build.
+type Key = Arc<[u8]>;
+
 /// The entries that a batch has replaced, in the order of its writes.
-type Undo = Vec<(Bytes, Option<Bytes>)>;
+type Undo = Vec<(Key, Option<Bytes>)>;
 
 /// A tree with an undo log of its recent batches.
 #[derive(Clone, Debug)]
 pub(super) struct SimulatedTree {
     format: Format,
-    entries: RefCell<BTreeMap<Bytes, Bytes>>,
+    entries: RefCell<BTreeMap<Key, Bytes>>,
     log: RefCell<Vec<Undo>>,
     /// The number of batches in the log that are durable.
     synced: Cell<usize>,
@@ -97,7 +101,7 @@ impl SimulatedTree {
 }
 
 /// Writes or removes an entry, and returns the previous one.
-fn set(entries: &mut BTreeMap<Bytes, Bytes>, key: Bytes, value: Option<Bytes>) -> Option<Bytes> {
+fn set(entries: &mut BTreeMap<Key, Bytes>, key: Key, value: Option<Bytes>) -> Option<Bytes> {
     match value {
         Some(value) => entries.insert(key, value),
         None => entries.remove(&key),
@@ -120,13 +124,13 @@ impl Tree for SimulatedTree {
         until: Vec<u8>,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), StorageError>> {
         // The caller may write between two entries, so each is looked up anew.
-        let mut from = Bound::Included(Bytes::from(from));
+        let mut from = Bound::Included(Key::from(from));
         iter::from_fn(move || {
             let entries = self.entries.borrow();
-            let mut rest = entries.range::<Bytes, _>((from.as_ref(), Bound::Unbounded));
+            let mut rest = entries.range::<Key, _>((from.as_ref(), Bound::Unbounded));
             let (key, value) = rest.next().filter(|(key, _)| key[..] < until[..])?;
             from = Bound::Excluded(key.clone());
-            Some(self.count_read().map(|()| (key.clone(), value.clone())))
+            Some(self.count_read().map(|()| (Bytes::copy_from_slice(key), value.clone())))
         })
     }
 
@@ -141,7 +145,7 @@ impl Tree for SimulatedTree {
 
         let mut entries = self.entries.borrow_mut();
         let undo = writes.into_iter().map(|(key, value)| {
-            let key = Bytes::from(key);
+            let key = Key::from(key);
             (key.clone(), set(&mut entries, key, value))
         });
         self.log.borrow_mut().push(undo.collect());
