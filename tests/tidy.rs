@@ -23,6 +23,7 @@ type Complaint = String;
 /// is no cycle. The binary may depend on all of them.
 const ARROWS: &[(&str, &[&str])] = &[
     ("args", &[]),
+    ("allocator", &[]),
     ("text", &[]),
     ("protocol", &[]),
     ("atomic", &[]),
@@ -42,6 +43,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "scenarios",
         &[
+            "allocator",
             "args",
             "atomic",
             "campaign",
@@ -73,7 +75,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "traffic",
         ],
     ),
-    ("verify", &["args", "atomic", "driver", "model", "protocol", "scenarios"]),
+    ("verify", &["allocator", "args", "atomic", "driver", "model", "protocol", "scenarios"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and

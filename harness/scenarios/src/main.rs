@@ -5,13 +5,11 @@ use std::{
     process::ExitCode,
 };
 
+use cartwheel_allocator as _;
 use cartwheel_campaign::progress::{output_error, record_output};
 use cartwheel_scenarios::SimulateArgs;
 use cartwheel_text::printable;
 use clap::Parser;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Exit code for unusable arguments. Clap's own code, 2, means an unknown verdict here.
 const BAD_ARGUMENTS: u8 = 254;
