@@ -7,7 +7,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Config, Content, Effect, Effects, FreeSpace, Input, Offer, Replica, Timer,
+    Config, Content, Effect, Effects, FreeSpace, Input, Offer, Priority, Replica, Timer,
     bucket::{Bucket, BucketName, Kind},
     id::{ClusterId, Incarnation, NodeId},
     key::{Partition, Partitions, RecordKey},
@@ -151,6 +151,10 @@ impl Cluster {
                 Effect::Send { to, message } => {
                     if let (HOLDER, Some(Content::Offers(offers))) = (node, message.content()) {
                         self.offers.extend(offers.iter().map(|offer| (to, offer.clone())));
+                        // The receiver throttles only long lists of digests.
+                        let is_page =
+                            offers.len() > 16 && offers.iter().all(|it| it.object.is_none());
+                        assert_eq!(message.priority() == Priority::Page, is_page, "{message}");
                     }
                     if let Some(delay_ms) = if to == UNHEALTHY { self.delay_ms } else { Some(1) } {
                         self.schedule(delay_ms, to, Input::Message { from: node, message });

@@ -54,6 +54,9 @@ impl<S: Storage> Step<'_, S> {
             if self.is_closed_to(request) {
                 return Some("its bucket is closed for a restore");
             }
+            if self.is_other_restore(request) {
+                return Some("its bucket is not in the state that the restore expects");
+            }
             if self.has_invalid_quorum(request) {
                 return Some("its bucket does not permit that quorum");
             }
@@ -81,6 +84,11 @@ impl<S: Storage> Step<'_, S> {
     fn is_closed_to(&self, Request { key, operation, .. }: &Request) -> bool {
         let is_ordinary = !operation.is_local() && !matches!(operation, Operation::Restore { .. });
         is_ordinary && self.view.bucket(&key.bucket).is_some_and(|bucket| bucket.restore.is_some())
+    }
+
+    fn is_other_restore(&self, Request { key, operation, .. }: &Request) -> bool {
+        let Operation::Restore { restore, .. } = operation else { return false };
+        self.view.bucket(&key.bucket).is_some_and(|bucket| bucket.restore != *restore)
     }
 
     fn has_invalid_quorum(&self, request: &Request) -> bool {
