@@ -348,6 +348,11 @@ impl Recorder {
         self.log().faults.entry(id).and_modify(|interval| interval.to = Some(now));
     }
 
+    /// Records that fault `id` has had no effect after all. Returns whether it had counted.
+    pub fn discount_fault(&self, id: usize) -> bool {
+        self.log().faults.remove(&id).is_some()
+    }
+
     /// Moves the end of fault `id` to that of the layout changes that it began. This is for the
     /// report, and records no event, which the availability checker would take for an excuse.
     pub fn end_fault_with(&self, id: usize, changes: &[LayoutChange]) {

@@ -65,13 +65,13 @@ pub(super) fn check_history(
     let dir = &context.dir;
     let history = dir.join(HISTORY);
     let mut unexpected_errors = seen.unexpected_errors.clone();
-    let mut faults = recorder.faults();
     if let Some(report) = &seen.network {
-        network::discount_idle_faults(report, &mut run, &mut faults);
+        network::discount_idle_faults(report, &mut run, &recorder);
         let written = dir.write_json("network.json", report);
         unexpected_errors.extend(written.err().map(|error| format!("{error:#}")));
         network::describe(report).inspect(|line| say(line));
     }
+    let faults = recorder.faults();
     let violation = seen.violation.clone();
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };

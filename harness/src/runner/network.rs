@@ -1,24 +1,16 @@
 //! The results of a kernel network: rule counters as evidence.
 
-use cartwheel_campaign::{executor::Run, history::FaultInterval, words::counted};
+use cartwheel_campaign::{executor::Run, history::Recorder, words::counted};
 
 use crate::cluster::process::NetworkReport;
 
-/// Removes the faults whose rules matched no packet from the counts and from `intervals`. If no
-/// fault of a nemesis is left, the verdict is unknown.
-pub(super) fn discount_idle_faults(
-    report: &NetworkReport,
-    run: &mut Run,
-    intervals: &mut Vec<FaultInterval>,
-) {
-    for (at, idle) in report.faults.iter().enumerate().rev().filter(|(_, of)| of.packets == 0) {
-        // A flapping partition repeats the same fault.
-        let earlier = report.faults[..at].iter().filter(|of| of.fault == idle.fault).count();
-        let mut equal = (0..intervals.len()).filter(|index| intervals[*index].fault == idle.fault);
-        // One that changed no link was never counted.
-        let Some(index) = equal.nth(earlier) else { continue };
-        intervals.remove(index);
-        if let Some(count) = run.faults.get_mut(idle.fault.nemesis().name) {
+/// Removes the faults whose rules matched no packet from the counts and from the recorder's
+/// intervals. If no fault of a nemesis is left, the verdict is unknown.
+pub(super) fn discount_idle_faults(report: &NetworkReport, run: &mut Run, recorder: &Recorder) {
+    for idle in report.faults.iter().filter(|fault| fault.packets == 0) {
+        if recorder.discount_fault(idle.id)
+            && let Some(count) = run.faults.get_mut(idle.fault.nemesis().name)
+        {
             *count = count.saturating_sub(1);
         }
     }
@@ -50,15 +42,19 @@ mod tests {
 
     #[test]
     fn a_fault_that_matched_no_packet_does_not_count() {
-        let cut = |node| Fault::from(ClientCut { nodes: vec![NodeNumber(node)] });
-        let faults = [(0, 0), (1, 9)].map(|(n, packets)| FaultPackets { fault: cut(n), packets });
-        let report = NetworkReport { faults: faults.to_vec() };
+        // Of three equal faults, the second overlaps the first, and so has never counted.
+        let cut = Fault::from(ClientCut { nodes: vec![NodeNumber(0)] });
+        let faults = [(0, 0), (1, 0), (2, 9)];
+        let faults = faults.map(|(id, packets)| FaultPackets { id, fault: cut.clone(), packets });
         let mut run = Run::nothing(FinalPhase::unknown(Vec::new()));
         run.faults.insert("client-cut", 2);
-        let interval = |node| FaultInterval { fault: cut(node), from: Duration::ZERO, to: None };
-        let mut intervals = vec![interval(0), interval(1)];
-        discount_idle_faults(&report, &mut run, &mut intervals);
+        let recorder = Recorder::in_memory();
+        recorder.fault_began(0, cut.clone(), Duration::ZERO);
+        recorder.fault_began(2, cut, Duration::from_secs(2));
+
+        discount_idle_faults(&NetworkReport { faults: faults.to_vec() }, &mut run, &recorder);
         assert_eq!(run.faults["client-cut"], 1);
-        assert_eq!(intervals.into_iter().map(|left| left.fault).collect::<Vec<_>>(), [cut(1)]);
+        let starts = Vec::from_iter(recorder.faults().iter().map(|left| left.from.as_secs()));
+        assert_eq!(starts, [2]);
     }
 }

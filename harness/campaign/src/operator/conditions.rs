@@ -72,8 +72,8 @@ impl Conditions {
         self.links.get(&link).copied().unwrap_or_default()
     }
 
-    /// Whether a node that `exists`, or a link between two such nodes, was in another state under
-    /// the conditions of fewer faults.
+    /// Whether a node that `exists`, a link between two such nodes, or a clock outside the cluster
+    /// was in another state under the conditions of fewer faults.
     pub(super) fn differ_from(&self, before: &Self, exists: impl Fn(&NodeNumber) -> bool) -> bool {
         let state =
             |of: NodeCondition| NodeCondition { is_paused: of.is_paused && !of.is_killed, ..of };
@@ -82,6 +82,8 @@ impl Conditions {
             self.links.iter().filter(|(link, _)| exists(&link.from) && exists(&link.to));
         nodes.any(|(node, now)| state(*now) != state(before.node(*node)))
             || links.any(|(link, now)| *now != before.link(*link))
+            || self.clients_clock_ms != before.clients_clock_ms
+            || self.operator_clock_ms != before.operator_clock_ms
     }
 
     fn entry(&mut self, node: NodeNumber) -> &mut NodeCondition {

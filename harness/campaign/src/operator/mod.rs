@@ -4,7 +4,7 @@
 //! follows membership changes and rolling jobs. A cluster only offers its [`Primitives`].
 //!
 //! A fault *counts* only if it changes the state of an existing node, of a link between two such
-//! nodes, or of the layout, or if it adds load.
+//! nodes, of a clock or of the layout, or if it adds load.
 
 mod changes;
 mod conditions;
@@ -173,7 +173,10 @@ impl Operator {
             }
             // The nodes are gone before any link heals.
             Fault::ZoneDestroy(zone) => {
-                self.wipe(cluster, &zone.nodes, Rejoin::Replace).await?;
+                let nodes = cluster.nodes().await;
+                let mut remaining = zone.nodes.clone();
+                remaining.retain(|node| nodes.contains_key(node));
+                self.wipe(cluster, &remaining, Rejoin::Replace).await?;
                 None
             }
             Fault::Impostor(impostor) => Some(Action::StopImpostor(impostor.node)),

@@ -97,11 +97,25 @@ fn fault_that_changes_nothing_does_not_count() {
     for json in [
         r#"{"kind": "kill", "node": "n2"}"#,
         r#"{"kind": "clock", "node": "n3", "node_s": 1, "clients_s": 0, "operator_s": 0}"#,
+        r#"{"kind": "clock", "node": "n3", "node_s": 0, "clients_s": 1, "operator_s": 0}"#,
         r#"{"kind": "rolling-restart", "nodes": ["n1", "n2", "n3"]}"#,
         r#"{"kind": "weight", "node": "n3", "weight": 2}"#,
     ] {
         assert_eq!(count(json), 1, "{json}");
     }
+}
+
+#[test]
+fn node_may_leave_a_zone_that_is_being_destroyed() {
+    let fault = |json| serde_json::from_str(json).expect("a fault");
+    let destroy =
+        fault(r#"{"kind": "zone-destroy", "zone": "z1", "nodes": ["n4"], "cut": [["n1", "n2"]]}"#);
+    let mut plan = plan_of(&[(0, destroy), (100, fault(r#"{"kind": "leave", "node": "n4"}"#))]);
+    plan.schedule.faults[0].for_ms = 6_000;
+    plan.time_limit = Duration::from_secs(7);
+    let results = simulated(&plan, true);
+    assert_eq!(results.faults.get("leaves-completed"), Some(&1), "{:?}", results.faults);
+    assert_eq!(results.judged.ending.missing_evidence, [""; 0]);
 }
 
 #[test]

@@ -117,7 +117,8 @@ impl ProcessCluster {
             any |= self.enforce_on_disk(*node).await?;
         }
         if let Some(clock) = changed.clocks {
-            any |= self.enforce_on_clock(clock.node).await?;
+            // The other clocks are the harness's own, so there is nothing to observe.
+            any |= clock.node_s == 0 || self.enforce_on_clock(clock.node).await?;
         }
         Ok(any)
     }
@@ -176,8 +177,8 @@ impl ProcessCluster {
 
     async fn enforce_on_disk(&self, number: NodeNumber) -> anyhow::Result<bool> {
         let full = self.operator.conditions().node(number).is_full;
-        let slots = self.slots.lock().await;
-        let Some(disk) = slots.get(&number).and_then(|slot| slot.disk.as_ref()) else {
+        let mut slots = self.slots.lock().await;
+        let Some(disk) = slots.get_mut(&number).and_then(|slot| slot.disk.as_mut()) else {
             return Ok(false);
         };
         disk.set_full(full)?;

@@ -37,6 +37,9 @@ pub struct NetworkReport {
 /// A link fault and its rule counters.
 #[derive(Clone, Debug, Serialize)]
 pub struct FaultPackets {
+    /// The fault's position in the schedule.
+    #[serde(skip)]
+    pub id: usize,
     /// The fault.
     pub fault: Fault,
     /// The number of packets that its rules dropped or rejected.
@@ -114,7 +117,7 @@ impl KernelNetwork {
         let hosts: Vec<_> = ends.iter().filter_map(|end| self.host(*end)).collect();
         let counts = try_join_all(hosts.iter().map(|host| nftables::packets(host, id))).await?;
         let packets = counts.into_iter().sum();
-        self.state.lock().ended.push(FaultPackets { fault: fault.clone(), packets });
+        self.state.lock().ended.push(FaultPackets { id, fault: fault.clone(), packets });
         Ok(())
     }
 
