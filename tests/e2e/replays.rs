@@ -93,11 +93,44 @@ fn path_that_no_longer_exists_is_finished_and_passes_only_if_it_was_judged() {
     }
 }
 
+/// Saves the counterexample of a preset, and changes the last step of its path.
+fn save_and_damage(dir: &TempDir, preset: &str) {
+    expect(dir, &format!("model check {preset} --save out"), 1, &[]);
+    let saved = fs::read_to_string(dir.path().join(format!("out/{preset}.replay")));
+    let damaged = format!("{}x\n", saved.expect("the path").trim_end());
+    fs::write(dir.path().join("damaged"), damaged).expect("a file");
+}
+
+#[test]
+fn damaged_path_is_not_taken_for_a_fix() {
+    let dir = directory();
+    save_and_damage(&dir, "sloppy-stale-read");
+    let texts = ["no longer exists", "of another path"];
+    expect(&dir, &format!("{REPLAY} damaged"), 2, &texts);
+    expect(&dir, "check store/latest", 2, &texts);
+}
+
+#[test]
+fn violation_on_the_way_to_rest_counts_although_a_later_write_would_hide_it() {
+    let dir = directory();
+    let preset = "why: A test.\nowners: 2\nw: 1\nclock-entries: 1\n\
+        client: put at n1, get at n1 quorum 1, put at n1 after c2.2\n\
+        client: get at n2 strict after c1.2, put at n2 strict\n";
+    fs::write(dir.path().join("mine"), preset).expect("a file");
+    save_and_damage(&dir, "mine");
+    expect(&dir, &format!("{REPLAY} damaged"), 1, &["no longer exists"]);
+}
+
 #[test]
 fn random_paths_match_the_model_and_leave_only_a_summary() {
     let dir = directory();
     let line = format!("{REPLAY} hinted-handoff --seeds 1..5");
-    expect(&dir, &line, 0, &["VALID: the nodes matched the model on 4 random paths"]);
+    expect(
+        &dir,
+        &line,
+        0,
+        &["skipped, as", "VALID: the nodes matched the model on 4 random paths"],
+    );
     assert_eq!(dir.path().join("store/replay").read_dir().expect("the runs").count(), 1);
     expect(&dir, &format!("{REPLAY} abandoned-read --seed 7"), 0, &["abandoned-read --seed 7"]);
 }
@@ -107,7 +140,10 @@ fn what_cannot_be_replayed_is_refused_before_a_node_starts() {
     let dir = directory();
     fs::write(dir.path().join("path"), RESTART).expect("a file");
     fs::write(dir.path().join("cut"), RESTART.replace("2\n", "3\nsteps: 3\n")).expect("a file");
+    let mixed = "why: A test.\nowners: 2\nclient: put at n1\ncorrupt: 1\n";
+    fs::write(dir.path().join("mixed"), mixed).expect("a file");
     for (arguments, text) in [
+        ("mixed --seeds 0..20", "with a corrupt record"),
         ("ring-join --seed 1", "a path of ring-join with a change of the layout"),
         ("overload", "with max-pending"),
         ("membership", "with votes on the layout"),

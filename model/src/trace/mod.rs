@@ -24,11 +24,11 @@ use cartwheel_protocol::{
     record::Stored,
     request::Response,
 };
-use rand::{SeedableRng as _, rngs::Xoshiro256PlusPlus, seq::SliceRandom as _};
+use rand::{SeedableRng as _, rngs::Xoshiro256PlusPlus, seq::IndexedRandom as _};
 
 use crate::{
     counterexample::replay::{Replay, Scenario},
-    explore::Scheduler,
+    explore::{Limits, Scheduler, Verdict, shortest},
     hashed::Hashed,
     presets::{ErrorMessage, Preset, Subject},
     property::Property,
@@ -40,13 +40,21 @@ use crate::{
     },
 };
 
+/// The most states in which the model looks for a violation that a saved path no longer shows.
+const SEARCH_STATES: u64 = 100_000;
+
 /// What a name on the command line stands for.
 #[derive(Clone, Debug)]
 pub enum Paths {
     /// The path of a replay file.
     Saved(Box<Replay>),
     /// The random paths through a preset, or through those of a subject.
-    Random(Vec<Preset>),
+    Random {
+        /// The presets of which real nodes can follow every path.
+        presets: Vec<Preset>,
+        /// The names of the subject's other presets.
+        skipped: Vec<String>,
+    },
 }
 
 /// A path, from the start of the nodes to the final reads.
@@ -62,6 +70,8 @@ pub struct Trace {
     pub violation: Option<String>,
     /// Where a saved path ended early, because its next step no longer exists.
     pub ended_early: Option<String>,
+    /// Why a saved path that no longer shows its violation is no evidence of a fix.
+    pub doubt: Option<String>,
     /// Whether the owners must have converged by the final reads.
     pub has_converged: bool,
     /// Whether the network duplicates a message, so that a refused request may take effect.
@@ -129,44 +139,76 @@ impl Paths {
     /// Finds a subject or a preset by its name, or reads a preset or a replay file.
     pub fn find(name: &str) -> Result<Self, ErrorMessage> {
         if let Some(subject) = Subject::named(name) {
-            return Ok(Self::Random(subject.presets().cloned().collect()));
+            return Self::random(subject.presets().cloned());
         }
         let text = Preset::text_of(name)?;
         if !Replay::has_title(&text) {
-            return Ok(Self::Random(vec![Preset::from_text(name, &text, &[])?]));
+            return Self::random([Preset::from_text(name, &text, &[])?]);
         }
         Ok(Self::Saved(Replay::read(&text).map_err(|error| format!("{name}: {error}"))?.into()))
+    }
+
+    /// Returns the random paths of those presets that real nodes can follow, if there is any.
+    pub fn random(candidates: impl IntoIterator<Item = Preset>) -> Result<Self, ErrorMessage> {
+        let mut presets = Vec::new();
+        let mut skipped = Vec::new();
+        let mut refusal = None;
+        for preset in candidates {
+            match record::check_all_paths(&preset) {
+                Ok(()) => presets.push(preset),
+                Err(why) => {
+                    refusal.get_or_insert(why);
+                    skipped.push(preset.name);
+                }
+            }
+        }
+        if presets.is_empty() {
+            return Err(refusal.unwrap_or_else(|| "there is no preset".to_owned()));
+        }
+        Ok(Self::Random { presets, skipped })
     }
 
     /// Returns the mutant with which the model takes these paths.
     pub fn mutant(&self) -> Option<Mutant> {
         match self {
             Self::Saved(replay) => replay.scenario.mutant,
-            Self::Random(_) => None,
+            Self::Random { .. } => None,
         }
     }
 
     /// Returns the saved path, or the random path of a seed. That depends only on its preset, which
-    /// is a random one of those whose path real nodes can follow.
+    /// the seed also chooses.
     pub fn trace(&self, seed: u64) -> Result<Trace, ErrorMessage> {
-        let presets = match self {
+        match self {
             Self::Saved(replay) => {
                 let lines = replay.actions.iter().map(|(_, line)| line.as_str());
-                return Trace::of_lines(&replay.scenario, lines);
+                let mut trace = Trace::of_lines(&replay.scenario, lines)?;
+                if replay.expected.is_some() && trace.violation.is_none() {
+                    trace.doubt = remaining_violation(&replay.scenario);
+                }
+                Ok(trace)
             }
-            Self::Random(presets) => presets,
-        };
-        let mut presets = Vec::from_iter(presets);
-        presets.shuffle(&mut Xoshiro256PlusPlus::seed_from_u64(seed));
-        let mut trace = Err("there is no preset".to_owned());
-        while trace.is_err()
-            && let Some(preset) = presets.pop()
-        {
-            let mut scheduler = Scheduler::new(seed);
-            trace = record::trace(preset, None, &mut |world| scheduler.choose(world));
+            Self::Random { presets, .. } => {
+                let preset = presets.choose(&mut Xoshiro256PlusPlus::seed_from_u64(seed));
+                let preset = preset.ok_or("there is no preset")?;
+                let mut scheduler = Scheduler::new(seed);
+                record::trace(preset, None, &mut |world| scheduler.choose(world))
+                    .map_err(|why| format!("seed {seed}: {why}"))
+            }
         }
-        trace
     }
+}
+
+/// Describes a violation that the model still finds in a scenario. A path also loses its violation
+/// if its file is damaged, or if a change has only moved the bug.
+fn remaining_violation(scenario: &Scenario) -> Option<String> {
+    let limits = Limits { states: SEARCH_STATES, ..Limits::default() };
+    let Verdict::Violated(found) = shortest(&scenario.preset.plan, scenario.mutant, limits).verdict
+    else {
+        return None;
+    };
+    let summary = found.summary(scenario);
+    Some(format!("{summary} of another path, so save that with `cartwheel model check --save`"))
 }
 
 impl Trace {

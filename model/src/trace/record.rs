@@ -30,6 +30,13 @@ use crate::{
 /// The most handoff timers that fire at the end of a path. A hint may never be delivered.
 const FINAL_HANDOFFS: u8 = 8;
 
+const VOTES: &str = "votes on the layout";
+const LAYOUT_CHANGE: &str = "a change of the layout";
+const REAPING: &str = "reaping";
+const BARRIER: &str = "a barrier";
+const CORRUPTION: &str = "a corrupt record";
+const DISK_COPY: &str = "a copy of a disk";
+
 impl Observer for Step {
     fn input(&mut self, at: NodeId, input: &Input) {
         if !matches!(input, Input::Synced(_)) {
@@ -79,11 +86,11 @@ pub(super) fn trace(
     mutant: Option<Mutant>,
     next: &mut dyn FnMut(&World) -> Option<Action>,
 ) -> Result<Trace, ErrorMessage> {
-    let refusal = |what| format!("real nodes cannot follow a path of {} with {what}", preset.name);
-    let Plan::World(plan) = &preset.plan else { return Err(refusal("votes on the layout")) };
+    let refusal = |what| refusal(preset, what);
+    let Plan::World(plan) = &preset.plan else { return Err(refusal(VOTES)) };
     let mut first = Step { label: "the start".to_owned(), ..Step::default() };
     let mut world = World::started(plan, mutant, &mut first);
-    if let Some(what) = world.unsupported_start() {
+    if let Some(what) = world.unsupported_start().or_else(|| world.panic()) {
         return Err(refusal(what));
     }
     first.orders.splice(..0, (0..plan.nodes()).map(|at| world.last_start(at)));
@@ -107,14 +114,22 @@ pub(super) fn trace(
         violated = world.violation();
     }
 
+    let mut violation = violated.map(|property| {
+        let why = Counterexample::new(&start, &path, property).why;
+        format!("{property}: {}", why.replace('\n', " "))
+    });
+
     world.left =
         Budgets::default().with(Budget::Deadline, u8::MAX).with(Budget::Handoff, FINAL_HANDOFFS);
     // A further write could hide a violation from the final reads.
-    while let Some(action) = world.next_towards_rest(violated.is_none()) {
-        steps.push(world.take("ending", action));
+    while let Some(action) = world.next_towards_rest(violation.is_none()) {
+        let step = world.take("ending", action);
+        let describe = |property| format!("{property}: it fails at the {}", step.label);
+        violation = violation.or_else(|| world.violation().map(describe));
+        steps.push(step);
     }
-    if world.ghost.violated == Some(Property::NoStepPanics) {
-        return Err(refusal("a panic of the core"));
+    if let Some(what) = world.panic() {
+        return Err(refusal(what));
     }
     // Without a mutant, that would be a bug of the codec, which the nodes must show.
     if mutant.is_some() && !steps.iter().all(Step::is_decodable) {
@@ -123,33 +138,50 @@ pub(super) fn trace(
     let has_converged = world.is_quiet();
     steps.extend(world.read_finally(has_converged));
 
-    let explain = |property| {
-        let why = Counterexample::new(&start, &path, property).why;
-        format!("{property}: {}", why.replace('\n', " "))
-    };
     let tasks = steps.iter().filter_map(|step| step.task);
     Ok(Trace {
         preset: preset.name.clone(),
         tasks: tasks.map(|op| (op, world.as_cart_task(op))).collect(),
         steps,
-        violation: violated.map(explain),
+        violation,
         ended_early: None,
+        doubt: None,
         has_converged,
         has_duplicates: path.iter().any(|action| matches!(action, Action::Duplicate(_))),
         setup: world.setup,
     })
 }
 
+/// Fails if a preset allows anything that real nodes cannot follow.
+pub(super) fn check_all_paths(preset: &Preset) -> Result<(), ErrorMessage> {
+    let Plan::World(plan) = &preset.plan else { return Err(refusal(preset, VOTES)) };
+    let allows = |kind| plan.budgets.left(kind) > 0;
+    let features = [
+        (!plan.decrees.is_empty() || allows(Budget::ViewBump), LAYOUT_CHANGE),
+        (allows(Budget::Reap), REAPING),
+        (allows(Budget::Barrier), BARRIER),
+        (allows(Budget::Corrupt), CORRUPTION),
+        (allows(Budget::Rollback), DISK_COPY),
+    ];
+    let allowed = features.into_iter().find(|(is_allowed, _)| *is_allowed).map(|(_, what)| what);
+    match allowed.or_else(|| World::new(plan, None).unsupported_start()) {
+        Some(what) => Err(refusal(preset, what)),
+        None => Ok(()),
+    }
+}
+
+fn refusal(preset: &Preset, what: &str) -> ErrorMessage {
+    format!("real nodes cannot follow a path of {} with {what}", preset.name)
+}
+
 /// Names an action that real nodes cannot follow.
 fn unsupported(action: Action) -> Option<&'static str> {
     match action {
-        Action::Decree(_) | Action::Adopt { .. } | Action::Bump(_) => {
-            Some("a change of the layout")
-        }
-        Action::Reap(_) => Some("reaping"),
-        Action::Poll { .. } => Some("a barrier"),
-        Action::Corrupt { .. } => Some("a corrupt record"),
-        Action::Copy(_) | Action::RollBack(_) => Some("a copy of a disk"),
+        Action::Decree(_) | Action::Adopt { .. } | Action::Bump(_) => Some(LAYOUT_CHANGE),
+        Action::Reap(_) => Some(REAPING),
+        Action::Poll { .. } => Some(BARRIER),
+        Action::Corrupt { .. } => Some(CORRUPTION),
+        Action::Copy(_) | Action::RollBack(_) => Some(DISK_COPY),
         Action::Invoke { .. }
         | Action::Retry { .. }
         | Action::Abandon { .. }
@@ -171,10 +203,8 @@ fn unsupported(action: Action) -> Option<&'static str> {
 impl World {
     /// Names what keeps real nodes from starting like this world.
     fn unsupported_start(&self) -> Option<&'static str> {
-        if self.ghost.violated == Some(Property::NoStepPanics) {
-            Some("a panic of the core")
-        } else if self.decreed > 0 {
-            Some("a change of the layout")
+        if self.decreed > 0 {
+            Some(LAYOUT_CHANGE)
         } else if !self.setup.other_keys.is_empty() {
             Some("records that no client has written")
         } else if self.setup.plan.limits.iter().any(|(name, _)| name == "max-pending") {
@@ -182,6 +212,11 @@ impl World {
         } else {
             None
         }
+    }
+
+    /// Names a panic of the core, after which this world means nothing.
+    fn panic(&self) -> Option<&'static str> {
+        (self.ghost.violated == Some(Property::NoStepPanics)).then_some("a panic of the core")
     }
 
     /// Returns the order that has started a running node.

@@ -273,8 +273,10 @@ mod tests {
     fn checker_accepts_the_paths_that_the_model_accepts() {
         let mut verdicts = Vec::new();
         for preset in Preset::all() {
-            let paths = Paths::Random(vec![preset.clone()]);
-            for (seed, trace) in (0..3).map_while(|seed| Some((seed, paths.trace(seed).ok()?))) {
+            let Ok(paths) = Paths::random([preset.clone()]) else { continue };
+            for seed in 0..3 {
+                let trace = paths.trace(seed).expect("every path can be followed");
+                assert_eq!(trace.violation, None, "{}, seed {seed}", preset.name);
                 let verdict = verdict(&trace);
                 assert_ne!(verdict, Verdict::Invalid, "{}, seed {seed}", preset.name);
                 verdicts.push(verdict);

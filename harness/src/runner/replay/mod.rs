@@ -72,6 +72,10 @@ fn node_options(spec: &CampaignSpec, paths: &Paths) -> Result<Vec<(String, Strin
         let allowed = "only engine with --replay, because the preset configures the nodes";
         return Err(BadArguments::field("--node-option", format!("{name}={value}"), allowed));
     }
+    if let Some(mutant @ "skip-fsync") = spec.args.mutant.as_deref() {
+        let allowed = "another one, because a replay cannot detect a missing fsync";
+        return Err(BadArguments::field("--mutant", mutant, allowed));
+    }
     let mut options = spec.node_options();
     match (paths.mutant(), &spec.args.mutant) {
         (Some(own), Some(other)) => {
@@ -110,6 +114,11 @@ impl Replayer<'_> {
         // A cluster takes one step at a time, and often waits for its disk.
         let clusters = 2 * thread::available_parallelism().map_or(1, usize::from);
         say(&format!("random paths of {}, seeds {seeds:?}, on {clusters} clusters", self.name));
+        if let Paths::Random { skipped, .. } = self.paths
+            && !skipped.is_empty()
+        {
+            say(&format!("skipped, as real nodes cannot follow them: {}", skipped.join(", ")));
+        }
         let unstopped = stream::iter(seeds.clone()).take_while(|_| ready(!stop.is_requested()));
         let mut followed = pin!(unstopped.map(follow).buffered(clusters));
 
@@ -175,7 +184,8 @@ impl Replayer<'_> {
         let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
         let mut clients = Clients::new(trace, &recorder);
         let mut cluster = GatedCluster::new(self.binary, self.options, dir.path(), trace);
-        let mut ending = Ending { is_live: true, ..Ending::default() };
+        let missing_evidence = Vec::from_iter(trace.doubt.clone());
+        let mut ending = Ending { is_live: true, missing_evidence, ..Ending::default() };
         let mut replay = Replayed { ended_early: trace.ended_early.clone(), ..Replayed::default() };
 
         for step in &trace.steps {
@@ -230,7 +240,9 @@ impl Replayer<'_> {
         }
         let command = match self.paths {
             Paths::Saved(_) => self.spec.replay_command(self.name, ""),
-            Paths::Random(_) => self.spec.replay_command(&trace.preset, &format!(" --seed {seed}")),
+            Paths::Random { .. } => {
+                self.spec.replay_command(&trace.preset, &format!(" --seed {seed}"))
+            }
         };
         let subject = self.subject(trace, seed);
         cartwheel_report::write_replay(dir, judged, subject, &command, self.spec.args.verbose)?;
@@ -240,7 +252,7 @@ impl Replayer<'_> {
     fn subject(&self, trace: &Trace, seed: u64) -> String {
         let mut text = match self.paths {
             Paths::Saved(_) => format!("a saved path of {}", trace.preset),
-            Paths::Random(_) => format!("a random path of {}, seed {seed},", trace.preset),
+            Paths::Random { .. } => format!("a random path of {}, seed {seed},", trace.preset),
         };
         text += &format!(" on {}", counted(trace.node_count() as u64, "real node"));
         text.extend(self.options.iter().map(|(name, value)| format!(", {name} {value}")));
