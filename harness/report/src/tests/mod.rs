@@ -736,7 +736,8 @@ fn only_a_run_without_an_anomaly_is_explained_by_stalls() {
         let events = events(is_lost);
         let mut results = results(&events, &[]);
         let why = "stalls of the machine excused 90% of the time";
-        results.judged.always_writable = Some(Writable::unjudged(why));
+        let writable = Writable { starved: true, ..Writable::unjudged(why) };
+        results.judged.always_writable = Some(writable);
         let (summary, _) = report(&events, &results, PlatformKind::Proxy);
         assert_eq!(summary.subject.contains("stalls"), !is_lost);
         assert_eq!(summary.reasons.iter().any(|(label, _)| *label == "remedy"), !is_lost);
