@@ -13,10 +13,12 @@ const VOTES: &str = "properties/src/claims/votes.rs";
 const DECREES: &str = "properties/src/decrees.rs";
 const LEDGER: &str = "properties/src/ledger/mod.rs";
 const MODEL: &str = "src/checks/mod.rs";
+const BACKGROUND: &str = "src/checks/background.rs";
 const CARTS: &str = "src/checks/carts.rs";
 const CLAIMS: &str = "src/checks/claims.rs";
 const MEMBERS: &str = "src/decrees/checks.rs";
 const REPLIES: &str = "src/world/requests.rs";
+const REST: &str = "src/world/rest.rs";
 const CHANGES: &str = "simulator/src/cluster/checks/changes.rs";
 const SIMULATED: &str = "simulator/src/cluster/checks/claims.rs";
 const DUTIES: &str = "simulator/src/cluster/checks/duties.rs";
@@ -40,22 +42,24 @@ const ORIGINS: &[(Property, &str, &[&str])] = &[
     (SessionsSeeOwnChanges, "C3", &[CARTS]),
     (SessionsReviveNothing, "C3", &[CARTS]),
     (NoResurrectedSibling, "V4 V6 F1", &[MODEL, LEDGER]),
-    (ReapedStaysReaped, "T1 H4", &[MODEL, LEDGER]),
+    (ReapedStaysReaped, "T1 H4", &[REST, LEDGER]),
     (StrictReadsSeeStrictWrites, "Q1 Q2 L2 L3 W1", &[MODEL, LEDGER]),
     (QuiescentReplicasAgree, "V5 V3", &[MODEL]),
-    (HintedHandoffCompletes, "H2", &[MODEL, PROGRESS]),
-    (AntiEntropyConverges, "V5", &[MODEL, PROGRESS]),
+    (HintedHandoffCompletes, "H2", &[BACKGROUND, PROGRESS]),
+    (AntiEntropyConverges, "V5", &[BACKGROUND, PROGRESS]),
     (EqualTreesMeanEqualCopies, "V5", &[
-        MODEL, "properties/src/claims/digest.rs", "simulator/src/cluster/checks/mod.rs",
+        REST, "properties/src/claims/digest.rs", "simulator/src/cluster/checks/mod.rs",
     ]),
-    (RepairCompletes, "W1", &[MODEL]),
+    (RepairCompletes, "W1", &[BACKGROUND]),
     (OwnersAreDistinct, "P1", &[RING]),
     (OwnersSpanZones, "P1", &[RING]),
     (NodesAgreeOnPlacement, "P2", &[RING]),
     (LimitsHold, "C1 H2", &["properties/src/claims/removals.rs", ADMISSION, MODEL, REPLIES]),
     (ForeignContextsAreRefused, "V7", &[ADMISSION, REPLIES, LEDGER]),
     (ReplicatedWritesAreAcked, "Q1", &[MODEL]),
-    (LiveQuorumAnswers, "Q1 Q3 L4", &[MODEL, "simulator/src/cluster/checks/quorums.rs"]),
+    (LiveQuorumAnswers, "Q1 Q3 L4", &[
+        "src/checks/answers.rs", "simulator/src/cluster/checks/quorums.rs",
+    ]),
     (ReadsWaitOrDegrade, "Q4 Q1", &["properties/src/claims/reads.rs"]),
     (OneReplyPerRequest, "", &[MODEL, REPLIES]),
     (BarriersCoverEarlierWrites, "B1", &[
@@ -159,12 +163,16 @@ impl Origin {
             lines.push(("Rule", format!("{} in docs/reference/rules/", self.rules.join(", "))));
         }
         lines.extend(self.files.iter().map(|file| ("Check", format!("model/{file}"))));
+        if !self.rules.is_empty() {
+            let page = "docs/tutorials/change-a-rule.md";
+            lines.push(("See also", format!("{page}, if you mean to change the rule")));
+        }
         lines
     }
 }
 
 impl fmt::Display for Origin {
-    /// One line for the rules, and one for each file.
+    /// One line for the rules, one for each file, and one on changing a rule.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut lines = self.lines().into_iter();
         lines.try_for_each(|(label, text)| writeln!(f, "{:9} {text}", format!("{label}:")))

@@ -14,6 +14,7 @@ const ROUNDS: usize = 3;
 
 impl World {
     /// Returns a world in which background work has run its course and left a hint for a live node.
+    /// That violates `HintedHandoffCompletes`.
     pub(crate) fn stuck_handoff(&self) -> Option<Self> {
         if !self.must_hand_off() {
             return None;
@@ -54,6 +55,7 @@ impl World {
     }
 
     /// Returns a world in which background work has run its course and live owners still differ.
+    /// That violates `AntiEntropyConverges`.
     pub(crate) fn stuck_anti_entropy(&self) -> Option<Self> {
         if !self.must_converge() {
             return None;
@@ -185,7 +187,7 @@ impl World {
     }
 
     /// Whether continued repair, catch-up and view bumps would finish every catch-up and repair
-    /// every corrupt record that is intact on enough other owners.
+    /// every corrupt record that is intact on enough other owners (`RepairCompletes`).
     /// Returns `None` if no repair is due, or if the plan has too few view bumps to tell.
     pub(super) fn repair_ends(&self) -> Option<bool> {
         if !self.waits_for_background() {

@@ -64,7 +64,8 @@ impl World {
         first.is_some() && trees.all(|other| other == first)
     }
 
-    /// Whether no node that the newest view lists holds an entry that a reap round has removed.
+    /// Whether no node that the newest view lists holds an entry that a reap round has removed
+    /// (`ReapedStaysReaped`).
     pub(crate) fn reaped_is_gone(&self) -> bool {
         let reaped = &self.ghost.reaped;
         if *reaped == ReapedEntries::default() {
@@ -101,7 +102,8 @@ impl World {
         })
     }
 
-    /// Whether every two owners with complete and equal trees read the same objects.
+    /// Whether every two owners with complete and equal trees read the same objects
+    /// (`EqualTreesMeanEqualCopies`).
     pub(crate) fn equal_trees_mean_equal_copies(&self) -> bool {
         !self.setup.plan.trees || self.setup.keys.iter().all(|key| self.trees_reflect(key))
     }

@@ -222,7 +222,8 @@ fn a_violation_names_its_rule_and_its_check() {
     assert_eq!(
         Property::ReadsWaitOrDegrade.origin().in_model().to_string(),
         "Rule:     Q4, Q1 in docs/reference/rules/\n\
-         Check:    model/properties/src/claims/reads.rs\n"
+         Check:    model/properties/src/claims/reads.rs\n\
+         See also: docs/tutorials/change-a-rule.md, if you mean to change the rule\n"
     );
 }
 
