@@ -50,8 +50,9 @@ pub(super) fn missing_evidence(plan: &CampaignPlan, run: &Run) -> Vec<String> {
                  there is traffic between the addresses of the nodes, or raise --fault-for"
             ),
             Some(count) => format!(
-                "{name} was asked for and never acted: it was planned {count} times, and each time \
-                 its preconditions were not met; try another seed or a longer --time-limit"
+                "{name} was asked for and never acted: of {count} planned, none met its \
+                 preconditions and had an effect (see docs/reference/faults.md); correct the \
+                 schedule, or try another seed or a longer --time-limit"
             ),
         })
         .collect();
