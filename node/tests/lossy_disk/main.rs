@@ -5,7 +5,7 @@
 //! hold a prefix of each shard's steps that includes all acknowledged ones. [`compactor`] cuts the
 //! power during compactions, [`os_errors`] fails single file operations, [`failed_fsyncs`] restarts
 //! a store after one, and [`journal`] disturbs fjall's recovery. The tests need root and /dev/fuse,
-//! so they are ignored by default. `.ci/run slow_tests` runs them.
+//! so they are ignored by default. `.ci/run host_tests` runs them.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
