@@ -11,12 +11,15 @@ fi
 # Prints the blocks fenced as "sh MARK" as a script with the page's line numbers. Each opening fence
 # records its line in $PROGRESS, and each closing fence checks the status of the last command. In a
 # block fenced as "sh MARK exit=N", that status must be N, and other commands may exit with N too.
+# A fence that ends in "needs=PROGRAM" is reported as skipped unless PROGRAM is on the PATH.
 to_script() {
     awk -v mark="$1" '
         !fence && match($0, /^ *```+/) {
             fence = substr($0, 1, RLENGTH)
             indent = index($0, "`") - 1
             info = substr($0, RLENGTH + 1)
+            need = match(info, / needs=[a-z-]+$/) ? substr(info, RSTART + 7) : ""
+            if (need) info = substr(info, 1, RSTART - 1)
             code = match(info, / exit=[0-9]+$/) ? substr(info, RSTART + 6) : ""
             if (code) info = substr(info, 1, RSTART - 1)
             check = "[ $? = " code " ] || exit 1"
@@ -25,12 +28,17 @@ to_script() {
                 exit 1
             }
             marked = info == "sh " mark
+            if (marked && need) {
+                skip = "echo \"skipped: the blocks that need " need "\""
+                printf "if ! command -v %s >/dev/null; then %s; else ", need, skip
+            }
             if (marked && code) printf "set +e; trap \047%s\047 ERR; ", check
             print marked ? "echo " FNR " >\"$PROGRESS\"" : ""
             next
         }
         $0 == fence && fence {
-            print !marked ? "" : code ? check "; trap - ERR; set -e" : "(exit $?)"
+            ending = code ? check "; trap - ERR; set -e" : "(exit $?)"
+            print !marked ? "" : need ? ending "; fi" : ending
             fence = marked = ""
             next
         }

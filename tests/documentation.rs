@@ -188,12 +188,23 @@ fn only_marked_blocks_run_and_they_share_a_shell() {
 
 #[test]
 #[ignore = "needs GNU tools"]
+fn block_without_its_program_is_reported_as_skipped() {
+    let output = run_blocks("```sh test needs=no-such-program\nfalse\n```\n", "1m");
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("skipped: the blocks that need no-such-program"), "{output:?}");
+}
+
+#[test]
+#[ignore = "needs GNU tools"]
 fn failing_block_is_named_and_its_processes_are_stopped() {
     for (block, timeout, error) in [
         ("\nfalse; true", "1m", "page.md:4: this block exited with 1"),
         ("\nfalse && true", "1m", "page.md:4: this block exited with 1"),
         (" exit=1\ntrue", "1m", "page.md:4: this block exited with 1"),
         (" exit=2\nfalse; (exit 2)", "1m", "page.md:4: this block exited with 1"),
+        (" needs=sh\nfalse; true", "1m", "page.md:4: this block exited with 1"),
+        (" exit=1 needs=sh\ntrue", "1m", "page.md:4: this block exited with 1"),
         ("\nwait", "2s", "this block timed out"),
     ] {
         let page =
