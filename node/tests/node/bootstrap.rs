@@ -4,6 +4,7 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     ops::Range,
+    sync::Arc,
     time::Duration,
 };
 
@@ -27,12 +28,12 @@ use tokio::{
 
 use crate::{
     changes::{change, is_member, within},
-    cluster::{TIMEOUT, bootstrap_options, page, reserve},
+    cluster::{TIMEOUT, bootstrap_options, page, reserve, with_failure_output},
 };
 
 /// Node configurations that differ only in name, directory and ports.
 struct Template {
-    _dir: tempfile::TempDir,
+    dir: Arc<tempfile::TempDir>,
     configs: Vec<NodeConfig>,
     _reserved: Vec<Reservation>,
 }
@@ -65,11 +66,12 @@ impl Template {
                 ..NodeConfig::default()
             });
         }
-        Self { _dir: dir, configs, _reserved: reserved }
+        Self { dir: Arc::new(dir), configs, _reserved: reserved }
     }
 
     fn start(&self, number: usize) -> Starting {
-        tokio::spawn(Node::start(self.configs[number].clone(), Options::default()))
+        let options = with_failure_output(Options::default(), &self.dir);
+        tokio::spawn(Node::start(self.configs[number].clone(), options))
     }
 
     fn start_all(&self, numbers: Range<usize>) -> Vec<Starting> {

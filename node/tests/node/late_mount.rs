@@ -10,7 +10,6 @@ use crate::{
     changes::{id, within},
     cluster::{Cluster, TIMEOUT, get_local, put, reserve},
     flips::{contents, copy},
-    identity::begin,
 };
 
 /// What the node is waiting for when its volume appears.
@@ -59,7 +58,7 @@ async fn mount_in_each_phase(engine: EngineKind) {
         mount(&bare, &data);
 
         let [listen, http, silent_seed] = [reserve(), reserve(), reserve()];
-        let starting = begin(&NodeConfig {
+        let starting = cluster.begin(&NodeConfig {
             data: data.clone(),
             name: Some("n2".to_owned()),
             listen: listen.0,

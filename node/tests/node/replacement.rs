@@ -12,7 +12,6 @@ use tokio::{net::TcpListener, time::timeout};
 use crate::{
     changes::{change, client, converge, id, is_member, within},
     cluster::{Cluster, TIMEOUT, add, put, reserve},
-    identity::begin,
 };
 
 /// Starts a cluster with one addition on every owner, and kills its last node.
@@ -153,7 +152,7 @@ async fn seed_that_missed_a_join_is_no_proof_of_a_removal() {
     let data = cluster.configs[joiner].data.clone();
     let old = store_id(&data).expect("a store");
     fs::write(data.join("fjall/damaged"), "page 7").expect("a marker");
-    let start = begin(&cluster.configs[joiner]);
+    let start = cluster.begin(&cluster.configs[joiner]);
     await_poll(&second_seed).await;
     drop(second_seed);
     assert_eq!(store_id(&data).expect("a store"), old, "the store was set aside without a decree");
@@ -190,7 +189,7 @@ async fn stale_namesake_does_not_stand_in_for_a_store_without_identity() {
     // Without `--join`, the new node becomes a member only if a decree has preceded its start.
     config.join = false;
     fs::write(config.data.join("node.toml"), "garbled").expect("a file");
-    let start = begin(config);
+    let start = cluster.begin(&cluster.configs[namesake]);
     await_poll(&second_seed).await;
     drop(second_seed);
 
@@ -218,7 +217,7 @@ async fn seeds_in_two_clusters_block_a_replacement_even_after_one_has_stopped() 
     let identity = own.configs[2].data.join("node.toml");
     fs::write(&identity, "garbled").expect("a file");
 
-    let start = begin(&own.configs[2]);
+    let start = own.begin(&own.configs[2]);
     await_poll(&third_seed).await;
     own.kill(0).await;
     for _ in 0..5 {
