@@ -13,13 +13,15 @@ const [executablePath, port, directory, pictures] = process.argv.slice(2);
 const { Cart, Client } = await import(`${directory}/cartwheel.mjs`);
 // Only a failing test waits this long.
 const PATIENCE_MS = 120_000;
+// With the clients' default timeouts, a busy machine would look like an outage.
+const ATTEMPT_SECONDS = 15;
 const dev = `http://127.0.0.1:${Number(port) + 79}`;
 const nodeUrl = name => `http://127.0.0.1:${Number(port) + 79 + Number(name.slice(1))}`;
 
 /** Starts a copy of the shop that uses these nodes, and returns its URL. */
 async function startShop(nodes) {
-  // With the default timeout, a busy machine would look like an outage.
-  const command = [`${directory}/shop.py`, "--port", "0", "--timeout", "15", ...nodes.map(nodeUrl)];
+  const options = ["--port", "0", "--timeout", `${ATTEMPT_SECONDS}`];
+  const command = [`${directory}/shop.py`, ...options, ...nodes.map(nodeUrl)];
   const shop = spawn("python3", command, { env: { ...process.env, SHOP_SECRET: "test" } });
   let log = "";
   for (const stream of [shop.stdout, shop.stderr]) stream.on("data", data => (log += data));
@@ -195,8 +197,15 @@ function step(name) {
   console.log(`${process.uptime().toFixed(0).padStart(3)} s  ${name}`);
 }
 
+/** Returns the names of a cart's owners. A node that stalls for seconds can refuse with a 503. */
 async function ownersOf(cart) {
-  const { copies } = await (await fetch(`${dev}/v1/copies/carts/${cart}`)).json();
+  const response = await eventually(async () => {
+    const attempt = await fetch(`${dev}/v1/copies/carts/${cart}`);
+    if (attempt.status === 503) assert.fail(await attempt.text());
+    return attempt;
+  });
+  if (!response.ok) assert.fail(await response.text());
+  const { copies } = await response.json();
   return copies.slice(0, 3).map(copy => copy.name);
 }
 
@@ -215,7 +224,8 @@ const user = await unluckyName();
 const owners = await ownersOf(`user-${user}`);
 const others = ["n1", "n2", "n3", "n4", "n5"].filter(name => !owners.includes(name));
 const shop = await startShop([...owners, ...others]);
-const phone = new Cart(new Client(owners.map(nodeUrl)), `user-${user}`);
+const limits = { timeoutMs: 1000 * ATTEMPT_SECONDS, deadlineMs: PATIENCE_MS };
+const phone = new Cart(new Client(owners.map(nodeUrl), limits), `user-${user}`);
 const incomplete = /^Some of our servers are unreachable.* removing them cancels no order/;
 
 step("a guest picks sizes, submits a form twice, and changes quantities");
