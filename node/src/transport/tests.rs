@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     Message,
     bucket::BucketName,
     format,
-    id::{Incarnation, NodeId},
+    id::{ClusterId, Incarnation, NodeId},
     key::Key,
     membership::{
         GossipDigest, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, MemberMessage,
@@ -454,13 +454,47 @@ async fn full_peer_queue_is_reported_as_overloaded() {
 }
 
 #[tokio::test]
-async fn wrong_node_at_a_known_address_is_rejected() {
+async fn stranger_at_a_peers_address_is_rejected_until_the_peer_returns() {
+    let other_node = identity(node_id(1), "127.0.0.1:2");
+    let mut other_cluster = identity(node_id(0), "127.0.0.1:2");
+    other_cluster.cluster = ClusterId(!CLUSTER.0);
+    for stranger in [other_node, other_cluster] {
+        let mut cluster = Cluster::start(&Limits::default()).await;
+        cluster.kill(0).await;
+        let address = &cluster.addresses[0];
+        let serve = async |identity| {
+            let listener = TcpListener::bind(address).await.unwrap();
+            Server::start(listener, identity, Limits::default(), Arc::new(Node::default()))
+        };
+        let server = serve(stranger).await;
+        let events = Arc::new(Events::default());
+        let peers = transport(quick(), &events);
+        peers.set_peers([(node_id(0), address.as_str().into())]);
+        until("it is refused", || events.heard() == ["n1 closed"]).await;
+        assert_eq!(peers.connected(), []);
+
+        server.shutdown(Duration::ZERO).await;
+        let _server = serve(identity(node_id(0), address)).await;
+        until("the peer is connected", || peers.connected() == [node_id(0)]).await;
+    }
+}
+
+/// A connection to a host that has vanished stays open until it times out (rule I2).
+#[tokio::test]
+async fn peer_is_dialled_at_its_new_address_while_the_old_connection_is_open() {
     let cluster = Cluster::start(&Limits::default()).await;
-    let events = Arc::new(Events::default());
-    let peers = transport(quick(), &events);
-    peers.set_peers([(node_id(1), cluster.addresses[0].as_str().into())]);
-    until("it is refused", || events.heard() == ["n2 closed"]).await;
-    assert_eq!(peers.connected(), []);
+    let peers = transport(quick(), &Arc::default());
+    peers.set_peers([(node_id(0), cluster.addresses[0].as_str().into())]);
+    until("the peer is connected", || peers.connected() == [node_id(0)]).await;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let moved = Arc::new(Node::default());
+    let _server = Server::start(listener, identity(node_id(0), &address), quick(), moved.clone());
+    peers.set_peers([(node_id(0), address.as_str().into())]);
+    until("the peer is connected again", || peers.connected() == [node_id(0)]).await;
+    peers.send(node_id(0), &messages()[0]).unwrap();
+    until("it arrives at the new address", || !moved.delivered.lock().unwrap().is_empty()).await;
 }
 
 #[tokio::test]
