@@ -185,3 +185,27 @@ fn later_requests_share_a_new_pass_that_ignores_older_responses() {
     cluster.run_until_idle();
     assert_eq!(status(&cluster, N1).finished, 2);
 }
+
+/// That takes three barriers at once, which is more than the model runs.
+#[test]
+fn shared_pass_has_the_widest_scope_that_was_requested() {
+    use PassScope::{Everything, Hints, Nothing};
+
+    for queued in
+        [[Everything, Nothing], [Everything, Hints], [Nothing, Everything], [Hints, Everything]]
+    {
+        let mut cluster = two_owners();
+        add_at_n1_only(&mut cluster, 1);
+        cluster.step(N1, Input::Barrier(Nothing));
+        for scope in queued {
+            cluster.step(N1, Input::Barrier(scope));
+        }
+        assert_eq!(status(&cluster, N1).requested, 2);
+
+        for _ in 0..10 {
+            work(&mut cluster);
+        }
+        assert_eq!(status(&cluster, N1).finished, 2);
+        assert_eq!(cluster.records(N2), 1, "{queued:?}");
+    }
+}
